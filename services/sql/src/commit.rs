@@ -49,7 +49,7 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     let mut request = Request::parse_write(ctx, args)?;
     let timeout_ms = timeout_ms(args)?;
     request.register(ctx, args)?;
-    let (staged, operations) = (args.unsigned("staged")?, parse(args, ctx.feature_level())?);
+    let (staged, operations) = (args.unsigned("staged")?, parse(args, FeatureLevel::LATEST)?);
     let hold = if staged > 0 { Some(new_hold(ctx, &request, &operations)?) } else { None };
     let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || request.active.len() >= ACTIVE_MAX);
     let is_in_the_way = |other: &&Hold| needs_all || other.id == request.id || operations.iter().any(|op| op.conflicts_with(other));
@@ -176,6 +176,7 @@ pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
     Task::Apply.schedule(ctx)
 }
 
+/// `level` matters only for operations that are stored as they were sent.
 fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<Operation<'a>>> {
     let sized = |args: &mut Args<'a>, what, max: usize| {
         let bytes = args.bytes(what)?;

@@ -37,6 +37,9 @@ pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     let (mut page, mut last, mut found, mut examined) = (Vec::new(), None, 0, 0);
     let visit = |key: &[u8], entry: Option<Entry<'_>>| {
         if let Some(entry) = entry {
+            if found == 1 {
+                page.reserve((page.len() * BATCH_KEYS_MAX.min(limit as usize) * 5 / 4).min(REPLY_BYTES));
+            }
             pack(&mut page, key);
             pack(&mut page, entry.value);
             found += 1;

@@ -1,6 +1,6 @@
 //! Everything that one execution of a statement reads: its transaction, catalog, parameters and session.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -34,7 +34,7 @@ pub struct Context {
     pub(crate) after: Mutex<AfterEvents>,
     /// Whether a routine or trigger that can write has run.
     pub(crate) has_nested: AtomicBool,
-    system_rows: Mutex<HashMap<Oid, Arc<[Row]>>>,
+    system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
     this: Weak<Self>,
 }

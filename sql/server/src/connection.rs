@@ -72,7 +72,7 @@ impl Connection {
                 _ => return Err(violation(format!("invalid frontend message type {kind}"))),
             };
             if let Err(error) = result {
-                self.fail(error).await?;
+                Box::pin(self.fail(error)).await?;
                 is_skipping = true;
             }
             if matches!(kind, b'S' | b'Q' | b'F') {
@@ -89,7 +89,7 @@ impl Connection {
     async fn next_request(&mut self) -> Result<Message> {
         let Some(limit) = self.client.session.idle_timeout() else { return self.wait_for_request().await };
         let message = "terminating connection due to idle-in-transaction timeout";
-        tokio::time::timeout(limit, self.wait_for_request())
+        Box::pin(tokio::time::timeout(limit, self.wait_for_request()))
             .await
             .map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
     }
@@ -140,7 +140,7 @@ impl Connection {
             }
             Ok((kind, Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, Some(budget)))))
         });
-        let message = message.await;
+        let message = Box::pin(message).await;
         message.unwrap_or_else(|| {
             Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection because the user's permissions changed or its token expired"))
         })
@@ -192,7 +192,7 @@ impl Connection {
     /// Ends the implicit transaction and asks for the next query.
     async fn ready(&mut self) -> Result<()> {
         if let Err(error) = self.client.session.sync().await {
-            self.fail(error).await?;
+            Box::pin(self.fail(error)).await?;
         }
         self.send_notices()?;
         self.send_notifications()?;

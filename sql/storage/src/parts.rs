@@ -5,6 +5,8 @@ use crate::write_buffer::Operation;
 
 /// One part occupies the engine's core for about a millisecond.
 const OPERATIONS_MAX: usize = 512;
+/// The engine inserts this many adjacent new rows in the time of one other write.
+const LOADED_PER_OPERATION: usize = 4;
 pub(crate) const PART_BYTES: usize = 64 * 1024;
 
 /// A key with its value, or `None` to delete it.
@@ -12,6 +14,7 @@ pub(crate) type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// `packs` sends adjacent puts as one argument, which needs feature level 4.
 pub(crate) fn encode<'a>(
+    mut loaded: impl Iterator<Item = Write<'a>> + Send + 'a,
     mut writes: impl Iterator<Item = Write<'a>> + Send + 'a,
     operations: &'a [Operation],
     packs: bool,
@@ -19,8 +22,9 @@ pub(crate) fn encode<'a>(
     let (mut operations, mut puts) = (operations.iter(), Vec::new());
     Box::new(std::iter::from_fn(move || {
         let (mut part, mut count) = (Args::default(), 0);
-        while count < OPERATIONS_MAX && part.bytes() + puts.len() < PART_BYTES {
-            match writes.next() {
+        while count < OPERATIONS_MAX * LOADED_PER_OPERATION && part.bytes() + puts.len() < PART_BYTES {
+            let (write, cost) = loaded.next().map_or_else(|| (writes.next(), LOADED_PER_OPERATION), |row| (Some(row), 1));
+            match write {
                 Some((key, Some(value))) if packs => [key, value].iter().for_each(|bytes| pack(&mut puts, bytes)),
                 Some((key, Some(value))) => part = part.arg("PUT").arg(key).arg(value),
                 Some((key, None)) => part = end_puts(part, &mut puts).arg("DEL").arg(key),
@@ -32,7 +36,7 @@ pub(crate) fn encode<'a>(
                     None => break,
                 },
             }
-            count += 1;
+            count += cost;
         }
         (count > 0).then(|| end_puts(part, &mut puts))
     }))

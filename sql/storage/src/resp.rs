@@ -116,6 +116,12 @@ impl Reply {
     }
 }
 
+fn parse_integer(text: &[u8]) -> Option<i64> {
+    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    digits.first()?;
+    digits.iter().try_fold(0_i64, |sum, digit| sum.checked_mul(10)?.checked_add(sign * i64::from(char::from(*digit).to_digit(10)?)))
+}
+
 /// Parses replies incrementally.
 #[derive(Default)]
 pub(crate) struct Decoder {
@@ -130,7 +136,7 @@ impl Decoder {
         while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
             let [kind, line @ .., b'\r'] = &self.input[..end] else { return Err(io::ErrorKind::InvalidData.into()) };
             let mut used = end + 1;
-            let mut reply = match (kind, str::from_utf8(line).ok().and_then(|line| line.parse().ok())) {
+            let mut reply = match (kind, parse_integer(line)) {
                 (b'+', _) => Some(Reply::Bytes(Bytes::copy_from_slice(line))),
                 (b'-', _) => Some(Reply::Error(String::from_utf8_lossy(line).into_owned())),
                 (b':', Some(number)) => Some(Reply::Integer(number)),

@@ -26,8 +26,12 @@ impl Item {
         self.0 >> OFFSET_BITS
     }
 
+    fn offset(self) -> usize {
+        self.0 as usize & ((1 << OFFSET_BITS) - 1)
+    }
+
     fn row(self, packed: &[u8]) -> (&[u8], &[u8]) {
-        let mut rest = &packed[self.0 as usize & ((1 << OFFSET_BITS) - 1)..];
+        let mut rest = &packed[self.offset()..];
         take_packed(&mut rest).zip(take_packed(&mut rest)).expect("the offset is that of a row")
     }
 }
@@ -57,7 +61,11 @@ impl SortedRows {
 
     /// The keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.items.iter().map(|item| item.row(&self.packed))
+        self.items.chunks(64).flat_map(|items| {
+            // Sorted rows are scattered over the buffer. Touching many at once overlaps their cache misses.
+            std::hint::black_box(items.iter().fold(0, |sum, item| sum ^ self.packed[item.offset()]));
+            items.iter().map(|item| item.row(&self.packed))
+        })
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -278,7 +278,7 @@ impl Transaction {
 
     async fn take_snapshot(&self) -> Result<()> {
         if self.state().position.snapshot == 0 {
-            self.request("SQL.GET", &Args::default().flag(false), Delivery::Immediate).await?;
+            Box::pin(self.request("SQL.GET", &Args::default().flag(false), Delivery::Immediate)).await?;
         }
         Ok(())
     }

@@ -266,12 +266,14 @@ impl WriteBuffer {
         self.undo = None;
         self.publish();
         let (published, dropped) = (&self.published, Vec::from_iter(self.dropped()));
-        let loaded = self.loads.iter().flat_map(move |(range, rows)| {
+        let is_kept = move |key: &[u8]| !dropped.iter().any(|range| range.contains(key));
+        let loads = Vec::from_iter(self.loads.iter().filter(|(range, _)| is_kept(&range.start)));
+        let loaded = loads.into_iter().flat_map(move |(range, rows)| {
             let is_unchanged = published.range::<Bytes, _>(&range.start..&range.end).next().is_none();
             rows.iter().filter(move |(key, _)| is_unchanged || !published.contains_key(*key)).map(|(key, value)| (key, Some(value)))
         });
-        let writes = published.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(loaded);
-        parts::encode(writes.filter(move |(key, _)| !dropped.iter().any(|range| range.contains(key))), &self.schema_changes, packs)
+        let writes = published.iter().map(|(key, value)| (&key[..], value.as_deref()));
+        parts::encode(loaded, writes.filter(move |(key, _)| is_kept(key)), &self.schema_changes, packs)
     }
 }
 

@@ -83,6 +83,7 @@ impl<'a> Progress<'a> {
         Self { env, steps: 0 }
     }
 
+    #[inline]
     pub(crate) fn step(&mut self) -> Result<()> {
         self.steps = self.steps.wrapping_add(1);
         if self.steps == 0 { self.env.check_interrupt() } else { Ok(()) }

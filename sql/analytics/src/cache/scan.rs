@@ -77,11 +77,11 @@ impl Scan<'_> {
             return Ok(());
         }
         let mut pages = self.stored.transaction.scan(range.clone(), ScanOptions::default());
-        while let Some(page) = pages.next_page().await? {
+        while let Some(page) = pages.next_packed_page().await? {
             self.context.check_interrupt()?;
+            let page: Vec<_> = page.rows().collect();
             if (self.decoder.rows >= CHUNK_ROWS && page.len() >= SMALL_PAGE_ROWS) || self.decoder.bytes >= batch::MAX_BYTES {
-                // A copy, because the key would keep its whole page alive.
-                let end = Bytes::copy_from_slice(&page[0].0);
+                let end = Bytes::copy_from_slice(page[0].0);
                 self.finish_chunk(KeyRange { start: std::mem::replace(&mut range.start, end.clone()), end }).await;
             }
             page.iter().try_for_each(|(key, value)| self.decoder.push(key, value))?;

@@ -71,8 +71,9 @@ impl CopyIn {
     }
 
     pub(crate) async fn write(&mut self, mut rows: Vec<Row>) -> Result<()> {
-        for (index, column) in self.columns.iter().enumerate().filter(|(_, column)| column.typmod != NO_TYPMOD) {
-            for row in &mut rows {
+        let modified = Vec::from_iter(self.columns.iter().enumerate().filter(|(_, column)| column.typmod != NO_TYPMOD));
+        for row in &mut rows {
+            for &(index, column) in &modified {
                 row[index] = std::mem::take(&mut row[index]).apply_typmod(column.ty, column.typmod, false)?;
             }
         }

@@ -224,6 +224,10 @@ impl Target {
             }
         }
         self.writer(rules).write(&changes).await?;
+        if returning.exprs.is_empty() && rules.triggers.is_empty() && self.rules.triggers.is_empty() {
+            returning.count += changes.len() as u64;
+            return Ok(());
+        }
         for Change { old, new } in changes {
             let new = new.map(|mut new| {
                 new.row[rules.table.key_position()] = if returning.exprs.is_empty() { Datum::Null } else { new.key[..].into() };

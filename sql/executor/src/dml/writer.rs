@@ -137,7 +137,7 @@ impl Writer {
     pub(super) async fn claim_new(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
         keys.retain(|key| !self.claimed.contains_key(key));
         if !keys.is_empty() {
-            let locked = self.context.transaction().lock_new_keys(&keys, LockMode::NoKeyUpdate).await?;
+            let locked = Box::pin(self.context.transaction().lock_new_keys(&keys, LockMode::NoKeyUpdate)).await?;
             self.claimed.extend(keys.into_iter().zip(locked));
         }
         Ok(())
@@ -160,7 +160,7 @@ impl Writer {
             }
         }
         if !removed.is_empty() {
-            let locked = self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block).await?;
+            let locked = Box::pin(self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block)).await?;
             if self.rules.indexes.iter().any(|index| index.options.is_invalid) {
                 self.claimed.extend(removed.into_iter().zip(locked));
             }

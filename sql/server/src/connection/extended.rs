@@ -115,7 +115,7 @@ impl Connection {
             _ => {
                 self.client.session.resume();
                 leave_io_thread().await;
-                self.fetch(&mut portal, limit).await?;
+                Box::pin(self.fetch(&mut portal, limit)).await?;
             }
         }
         self.portals.insert(name, portal);
@@ -147,7 +147,7 @@ impl Connection {
         portal.state = match outcome {
             Outcome::Rows { rows, command, .. } if limit.is_some() => {
                 portal.state = State::Fetching { command, rows: VecDeque::new(), rest: Some(rows) };
-                return self.fetch(portal, limit).await;
+                return Box::pin(self.fetch(portal, limit)).await;
             }
             Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new(), rest: None },
             _ => State::Finished,

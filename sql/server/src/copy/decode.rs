@@ -202,7 +202,9 @@ impl Layout {
                 let Some(rest) = line.get(1..) else { break };
                 line = rest;
             }
-            let (plain, rest) = line.split_at(memchr2(self.delimiter, special, line.as_bytes()).unwrap_or(line.len()));
+            // Most fields end before a vector search would have started.
+            let end = line.bytes().take(12).position(|byte| byte == self.delimiter || byte == special);
+            let (plain, rest) = line.split_at(end.or_else(|| memchr2(self.delimiter, special, line.as_bytes())).unwrap_or(line.len()));
             fields.push(match rest.as_bytes().first() {
                 Some(next) if *next == special && is_csv => self.quoted_field(&mut line, column)?,
                 Some(next) if *next == special => self.escaped_field(&mut line)?,

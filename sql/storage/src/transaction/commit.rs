@@ -110,7 +110,7 @@ impl Transaction {
         };
         if needs_release {
             let position = self.state().position;
-            _ = tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(position, 0)).await;
+            _ = Box::pin(tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(position, 0))).await;
         }
     }
 

@@ -271,11 +271,11 @@ impl Transaction {
         };
         let args = wanted.iter().take(BATCH_KEYS_MAX).fold(args, |args, (mode, wait, key)| args.arg(mode).arg(wait).arg(key));
         let delivery = if wanted.len() <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
-        let request = self.request("SQL.LOCK", &args, delivery);
+        let request = || self.request("SQL.LOCK", &args, delivery);
         let timed_out = |_| Error::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
         let reply = match limit {
-            Some(limit) => tokio::time::timeout(limit, request).await.map_err(timed_out)?,
-            None => request.await,
+            Some(limit) => Box::pin(tokio::time::timeout(limit, request())).await.map_err(timed_out)?,
+            None => request().await,
         }?;
         self.state().is_registered = true;
         reply.list()
