@@ -128,6 +128,20 @@ class Failover(unittest.TestCase):
                         progress()
             cluster.verify()
 
+    def test_another_node_follows_schema_changes(self) -> None:
+        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        endpoints = [Endpoint.enable(node) for node in cluster.nodes]
+        with cluster, endpoints[0].wait_ready() as writer, endpoints[1].wait_ready() as reader:
+            for change, expected in (
+                ("CREATE TABLE p (k int) PARTITION BY LIST (k); CREATE TABLE t PARTITION OF p DEFAULT; INSERT INTO p VALUES (1)", [(1,)]),
+                ("ALTER TABLE p ADD v int DEFAULT 7", [(1, 7)]),
+                ("ALTER TABLE t RENAME TO u; CREATE VIEW t AS SELECT v FROM u", [(7,)]),
+                ("DROP VIEW t; ALTER TABLE u RENAME TO t", [(1, 7)]),
+                ("DROP TABLE t", "42P01"),
+            ):
+                writer.execute(change)
+                self.assertEqual(outcome(reader, "TABLE t"), expected)
+
     def test_a_large_commit_is_atomic(self) -> None:
         rows = 10_000 if QUICK else 100_000
         with SqlServer() as server, ThreadPoolExecutor() as pool:
