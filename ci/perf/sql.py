@@ -1,7 +1,7 @@
 """Compares the SQL server with PostgreSQL 15, both syncing commits, and measures scaling, memory and interference with cache traffic.
 
-Servers and clients share the machine. Needs postgresql-15 and psycopg. Memory is the resident size of both processes after the runs,
-against the size of PostgreSQL's tables and indexes.
+Servers and clients share the machine. Servers take turns, and each figure is the median of its rounds. Needs postgresql-15 and psycopg.
+Memory is the resident size of both processes after the runs, against the size of PostgreSQL's tables and indexes.
 """
 
 import argparse
@@ -9,8 +9,10 @@ import os
 import statistics
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -23,6 +25,7 @@ CLIENTS = ["-c16", "-j2"]
 POINT_QUERY = ["-S", "-M", "prepared"]
 ROWS_PER_SCALE = 100_000
 HISTORY_S = 10
+ROUNDS = 5
 
 
 @dataclass
@@ -47,16 +50,20 @@ class Benchmark:
             settle(ours)
             with peer.connect() as connection:
                 [(size,)] = connection.execute("SELECT sum(pg_total_relation_size(relid))::bigint FROM pg_stat_user_tables")
-            for name, options, target in (("pgbench -S -M prepared", POINT_QUERY, ">= 1.2"), ("pgbench", [], ">= 2")):
-                report(f"{name}, tps", self.tps(ours, *CLIENTS, *options), self.tps(peer, *CLIENTS, *options), "PostgreSQL", target)
+            for name, options in (("pgbench -S -M prepared", POINT_QUERY), ("pgbench", [])):
+                runs = [partial(self.tps, endpoint, *CLIENTS, *options) for endpoint in (ours, peer)]
+                report(f"{name}, tps", *alternate(*runs), "PostgreSQL")
             resident = ours.engine.rss_bytes() + status_bytes(sql_process(ours.engine.pid), "VmRSS")
-            report("Memory, MB", resident / 1e6, size / 1e6, "PostgreSQL's data", "<= 2")
-            idle = self.get_p99_us(ours)
-            with ThreadPoolExecutor() as pool, ours.connect() as connection:
-                busy = pool.submit(self.get_p99_us, ours)
-                while not busy.done():
-                    connection.execute("SELECT bid, sum(abalance) FROM pgbench_accounts GROUP BY bid")
-            report("GET p99 during full scans, µs", busy.result(), idle, "no scan", "<= 1.5")
+            report("Memory, MB", resident / 1e6, size / 1e6, "PostgreSQL's data")
+            latencies = alternate(partial(self.scanning_p99_us, ours), partial(self.get_p99_us, ours))
+            report("GET p99 during full scans, µs", *latencies, "no scan")
+
+    def scanning_p99_us(self, server: SqlServer) -> float:
+        with ThreadPoolExecutor() as pool, server.connect() as connection:
+            busy = pool.submit(self.get_p99_us, server)
+            while not busy.done():
+                connection.execute("SELECT bid, sum(abalance) FROM pgbench_accounts GROUP BY bid")
+        return busy.result()
 
     def get_p99_us(self, server: SqlServer) -> float:
         latencies: list[float] = []
@@ -71,13 +78,14 @@ class Benchmark:
         return 1e6 * statistics.quantiles(latencies, n=100)[98]
 
     def tpcc(self) -> None:
-        results = []
-        for server in (self.corewheel(), postgres()):
-            with server:
-                self.workload.load(server)
-                results.append(self.workload.run(server, *CLIENTS, f"-T{2 * self.seconds}"))
-                self.workload.check(server)
-        report(f"TPC-C style, {self.workload.warehouses} warehouses, new orders/min", results[0], results[1], "PostgreSQL", ">= 1")
+        with self.corewheel() as ours, postgres() as peer:
+            for endpoint in (ours, peer):
+                self.workload.load(endpoint)
+            settle(ours)
+            results = alternate(*(partial(self.workload.run, endpoint, *CLIENTS, f"-T{2 * self.seconds}") for endpoint in (ours, peer)))
+            for endpoint in (ours, peer):
+                self.workload.check(endpoint)
+        report(f"TPC-C style, {self.workload.warehouses} warehouses, new orders/min", *results, "PostgreSQL")
 
     def scaling(self) -> None:
         costs = []
@@ -90,7 +98,12 @@ class Benchmark:
                 if branch in (self.scale, self.large_scale):
                     costs.append(1e6 / self.tps(server, *CLIENTS, *POINT_QUERY))
         large, small = (f"{scale * ROWS_PER_SCALE:,} rows" for scale in (self.large_scale, self.scale))
-        report(f"Point query at {large}, µs", costs[1], costs[0], small, "<= 1.5")
+        report(f"Point query at {large}, µs", costs[1], costs[0], small)
+
+
+def alternate(first: Callable[[], float], second: Callable[[], float]) -> tuple[float, float]:
+    firsts, seconds = zip(*((first(), second()) for _ in range(ROUNDS)), strict=True)
+    return statistics.median(firsts), statistics.median(seconds)
 
 
 def settle(server: SqlServer) -> None:
@@ -106,8 +119,8 @@ def postgres() -> Postgres:
     return Postgres("fsync=on", "shared_buffers=1GB", "max_wal_size=4GB")
 
 
-def report(name: str, value: float, baseline: float, baseline_name: str, target: str) -> None:
-    print(f"| {name} | {value:,.1f} | {baseline:,.1f} ({baseline_name}) | {value / baseline:.2f} | {target} |", flush=True)
+def report(name: str, value: float, baseline: float, baseline_name: str) -> None:
+    print(f"| {name} | {value:,.1f} | {baseline:,.1f} ({baseline_name}) | {value / baseline:.2f} |", flush=True)
 
 
 def main() -> None:
@@ -119,8 +132,8 @@ def main() -> None:
     parser.add_argument("--only", choices=parts, action="append", help="run this part (repeatable)")
     options = parser.parse_args()
     os.environ["PGOPTIONS"] = "-c statement_timeout=0"
-    size = (2, 1, 2, Workload(4, customers=30, items=1000)) if options.quick else (15, 10, 100, Workload(4))
-    print("| Measure | Corewheel | Baseline | Ratio | Target |\n| --- | --- | --- | --- | --- |")
+    size = (1, 1, 2, Workload(4, customers=30, items=1000)) if options.quick else (3, 10, 100, Workload(4))
+    print("| Measure | Corewheel | Baseline | Ratio |\n| --- | --- | --- | --- |")
     for name in options.only or parts:
         parts[name](Benchmark(options.server, options.cores, *size))
 
