@@ -1,7 +1,6 @@
 //! The statistics of an index, and the reply of `FT.INFO`.
 
 use crate::schema::{Field, Kind};
-use crate::text::Tokenizer;
 use crate::{Partial, Schema};
 use store::Value;
 
@@ -37,10 +36,16 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
     let (key, error) = stats.last_failure.unwrap_or_else(|| ("N/A".into(), "N/A".into()));
     let errors =
         vec![("indexing failures", stats.failures.into()), ("last indexing error", error.into()), ("last indexing error key", key.into())];
-    Value::Map(vec![
+    let definition = vec![
+        ("key_type", if schema.is_json { "JSON" } else { "HASH" }.into()),
+        ("prefixes", prefixes),
+        ("default_language", schema.language.name.into()),
+        ("default_score", schema.score.to_string().into()),
+    ];
+    let mut pairs = vec![
         ("index_name", schema.name().into()),
-        ("index_options", Value::Array(Vec::new())),
-        ("index_definition", Value::Map(vec![("key_type", "HASH".into()), ("prefixes", prefixes)])),
+        ("index_options", schema.flags.iter().copied().collect()),
+        ("index_definition", Value::Map(definition)),
         ("attributes", schema.fields.iter().map(|field| describe_field(field, is_resp3)).collect()),
         ("num_docs", merged.total.into()),
         ("memory_bytes", stats.bytes.into()),
@@ -50,20 +55,23 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
         ("pending_vectors", stats.pending_vectors.into()),
         ("hash_indexing_failures", stats.failures.into()),
         ("Index Errors", Value::Map(errors)),
-    ])
+        ("text_rules", u64::from(schema.rules.0).into()),
+    ];
+    pairs.extend(schema.has_own_stop_words.then(|| ("stopwords_list", schema.analyzer.stop_words.iter().cloned().collect())));
+    Value::Map(pairs)
 }
 
 fn describe_field(field: &Field, is_resp3: bool) -> Value {
     let names = [("identifier", &*field.identifier), ("attribute", &field.name), ("type", field.kind.name())];
     let mut pairs = Vec::from(names.map(|(name, value)| (name, Value::from(value))));
     match field.kind {
-        Kind::Terms(Tokenizer::Tags { separator, .. }) => pairs.push(("SEPARATOR", vec![separator].into())),
-        Kind::Terms(Tokenizer::Words) => pairs.push(("WEIGHT", field.weight.to_string().into())),
-        Kind::Numeric => {}
+        Kind::Tag(options) => pairs.push(("SEPARATOR", Vec::from_iter(options.separator).into())),
+        Kind::Text => pairs.push(("WEIGHT", field.weight.to_string().into())),
+        Kind::Numeric | Kind::Geo => {}
         Kind::Vector(options) => {
             pairs.extend([
                 ("algorithm", if options.is_hnsw { "HNSW" } else { "FLAT" }.into()),
-                ("data_type", "FLOAT32".into()),
+                ("data_type", options.element.name().into()),
                 ("dim", options.dimensions.into()),
                 ("distance_metric", options.metric.name().into()),
             ]);

@@ -1,25 +1,37 @@
-//! Secondary indexes over hashes, in the `FT.*` syntax. The crate does no I/O and reads no clock.
+//! Secondary indexes over hashes and JSON documents, in the `FT.*` syntax. The crate does no I/O and reads no clock.
 //!
-//! Each shard keeps an [`Index`] per [`Schema`], derived from the hashes that it reads through a [`Source`]. A request is parsed once
+//! Each shard keeps an [`Index`] per [`Schema`], derived from the keys that it reads through a [`Source`]. A request is parsed once
 //! into a [`Plan`]. Every shard runs the plan in slices and returns a [`Partial`]; the merged partials give the [`Output`].
 
 mod args;
+mod geo;
 mod index;
 mod info;
 pub mod limits;
 mod partitions;
 mod query;
 mod schema;
+mod source;
 #[cfg(test)]
 mod tests;
 mod text;
 mod vector;
 
-pub use index::{Hash, Index, Source};
+pub use index::Index;
 pub use info::describe;
 pub use partitions::Partitions;
 pub use query::execution::{Execution, KeyFilter};
-pub use query::partial::{Hit, Output, Partial};
+pub use query::output::{Hit, Output};
+#[doc(hidden)]
+pub use query::output::{Page, Record};
+pub use query::partial::Partial;
+#[doc(hidden)]
+pub use query::plan::Paging;
 pub use query::plan::{Plan, Verb};
 pub use schema::Schema;
+pub use source::{Hash, Source};
+#[doc(hidden)]
+pub use source::{Json, JsonKind, JsonValue, JsonVisitor};
+#[doc(hidden)]
+pub use store::{Args, Value};
 pub use store::{Error, Result};

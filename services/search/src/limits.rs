@@ -14,7 +14,7 @@ pub const DIMENSIONS_MAX: usize = 16_384;
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
 /// Clauses of a query, and its parameters.
 pub const CLAUSES_MAX: usize = 4096;
-/// Prefix, phrase and vector clauses of a query. Their cost grows with the size of a document.
+/// Pattern, phrase, proximity and vector clauses of a query. Their cost grows with the size of a document.
 pub const SCANNING_CLAUSES_MAX: usize = 32;
 /// Nesting depth of a query.
 pub const DEPTH_MAX: usize = 64;
@@ -26,6 +26,13 @@ pub const RESULT_BYTES_MAX: usize = 64 << 20;
 pub const TIMEOUT_MS_DEFAULT: usize = 8000;
 /// The longest timeout, which `TIMEOUT 0` selects.
 pub const TIMEOUT_MS_MAX: usize = 600_000;
+
+/// Bytes of a fuzzy word or a wildcard pattern.
+pub(crate) const PATTERN_BYTES_MAX: usize = 127;
+/// Vectors of one field in one JSON document.
+pub(crate) const VECTORS_MAX: usize = 128;
+/// The work units of the expressions and groups of one document, and of all steps after the merge. Neither can pause.
+pub(crate) const UNSLICED_UNITS_MAX: usize = 8 << 20;
 
 /// The work of one slice. A unit is about one cache miss, or [`UNIT_BYTES`] of data.
 pub(crate) const SLICE_UNITS: usize = if cfg!(test) { 64 } else { 4096 };

@@ -1,25 +1,42 @@
-//! Index definitions: the arguments of `FT.CREATE`, and their stored form.
+//! Index definitions: the arguments of `FT.CREATE` and `FT.ALTER`, and their stored form.
+//!
+//! A definition keeps the text rules that it was created with. Those of feature level 3 have no stemming, stop words or ranking.
 
 use crate::args::{at_most, counted, name, number, quoted, refuse, unsupported};
 use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX};
-use crate::text::Tokenizer;
-use crate::vector::VectorOptions;
-use store::{Args, Error, Result};
+use crate::text::language::{DEFAULT_STOP_WORDS, Language};
+use crate::text::{Analyzer, TagOptions, fold_case};
+use crate::vector::{Element, VectorOptions};
+use store::{Args, Error, FeatureLevel, Result};
 
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
+const STOP_WORDS_MAX: usize = 1024;
+/// The stored arguments start with these if the index has the text rules of level 4. No index has an empty name.
+const LEVEL_4_RULES: [&[u8]; 2] = [b"", b"4"];
+const TYPES: [&str; 5] = ["TAG", "TEXT", "NUMERIC", "GEO", "VECTOR"];
 
-/// Which hashes an index covers, and how their fields are indexed.
+/// Which keys an index covers, and how their fields are indexed.
 #[derive(Debug, PartialEq)]
 pub struct Schema {
     name: String,
     prefixes: Vec<Vec<u8>>,
+    pub(crate) is_json: bool,
     pub(crate) fields: Vec<Field>,
+    /// The level whose text rules apply.
+    pub(crate) rules: FeatureLevel,
+    pub(crate) analyzer: Analyzer,
+    pub(crate) has_own_stop_words: bool,
+    pub(crate) language: Language,
+    /// The factor of every document's score.
+    pub(crate) score: f64,
+    /// Options without a value.
+    pub(crate) flags: Vec<&'static str>,
     encoded: Vec<u8>,
 }
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Field {
-    /// The name in the hash.
+    /// The name in the hash, or a JSONPath.
     pub(crate) identifier: String,
     /// The name in queries.
     pub(crate) name: String,
@@ -31,17 +48,20 @@ pub(crate) struct Field {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Kind {
-    Terms(Tokenizer),
+    Tag(TagOptions),
+    Text,
     Numeric,
+    Geo,
     Vector(VectorOptions),
 }
 
 impl Kind {
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Kind::Terms(Tokenizer::Tags { .. }) => "TAG",
-            Kind::Terms(Tokenizer::Words) => "TEXT",
+            Kind::Tag(_) => "TAG",
+            Kind::Text => "TEXT",
             Kind::Numeric => "NUMERIC",
+            Kind::Geo => "GEO",
             Kind::Vector(_) => "VECTOR",
         }
     }
@@ -50,20 +70,94 @@ impl Kind {
 impl Schema {
     /// Parses the arguments after `FT.CREATE`.
     pub fn parse(arguments: &[&[u8]]) -> Result<Schema> {
+        Schema::parse_at(FeatureLevel::LATEST, arguments)
+    }
+
+    /// Parses the arguments after `FT.CREATE` into a definition that every member at `level` understands.
+    #[doc(hidden)]
+    pub fn parse_at(level: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
+        let schema = Schema::parse_with_rules(level.min(FeatureLevel::V4), arguments)?;
+        schema.level_4_feature().map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))?;
+        Ok(schema)
+    }
+
+    fn parse_with_rules(rules: FeatureLevel, arguments: &[&[u8]]) -> Result<Schema> {
         at_most(arguments.iter().map(|argument| argument.len()).sum(), DEFINITION_BYTES_MAX, "bytes in an index definition")?;
-        let args = &mut Args::new(arguments);
-        let (name, prefixes) = (name(args, "the index name")?, parse_options(args)?);
-        let mut fields: Vec<Field> = Vec::new();
-        while fields.is_empty() || !args.is_empty() {
-            let field = Field::parse(args)?;
-            if fields.iter().any(|other| other.name == field.name) {
-                return Err(Error::syntax(format!("duplicate field {}", quoted(&field.name))));
-            }
-            fields.push(field);
-            at_most(fields.len(), FIELDS_MAX, "fields")?;
+        let (args, is_level_4) = (&mut Args::new(arguments), rules == FeatureLevel::V4);
+        let stored = LEVEL_4_RULES.iter().filter(|_| is_level_4).chain(arguments);
+        let stop_words = DEFAULT_STOP_WORDS.split(' ').filter(|_| is_level_4).map(Vec::from).collect();
+        let mut schema = Schema {
+            name: name(args, "the index name")?,
+            prefixes: vec![Vec::new()],
+            is_json: false,
+            fields: Vec::new(),
+            rules,
+            analyzer: Analyzer { uses_word_boundaries: is_level_4, stop_words },
+            has_own_stop_words: false,
+            language: if is_level_4 { Language::ENGLISH } else { Language::NONE },
+            score: 1.0,
+            flags: Vec::new(),
+            encoded: stored.flat_map(|argument| [&(argument.len() as u32).to_le_bytes(), *argument].concat()).collect(),
+        };
+        while !args.keyword("SCHEMA") {
+            schema.parse_option(args)?;
         }
-        let encoded = arguments.iter().flat_map(|argument| [&(argument.len() as u32).to_le_bytes(), *argument].concat()).collect();
-        Ok(Schema { name, prefixes, fields, encoded })
+        schema.analyzer.stop_words.sort_unstable();
+        schema.fields = parse_fields(args, schema.is_json)?;
+        Ok(schema)
+    }
+
+    fn parse_option(&mut self, args: &mut Args<'_>) -> Result<()> {
+        match args.one_of(&["ON", "PREFIX", "SCORE", "STOPWORDS", "LANGUAGE", "NOOFFSETS", "NOHL", "NOFREQS", "MAXTEXTFIELDS"]) {
+            Some("ON") => self.is_json = !args.keyword("HASH") && (args.keyword("JSON") || refuse(args, "key type")?),
+            Some("PREFIX") => {
+                self.prefixes = counted(args, "PREFIX", FIELDS_MAX)?.into_iter().map(Vec::from).collect();
+                self.prefixes.resize(self.prefixes.len().max(1), Vec::new());
+                self.prefixes.iter().try_for_each(|prefix| at_most(prefix.len(), NAME_BYTES_MAX, "bytes in a prefix"))?;
+            }
+            Some("SCORE") => self.score = number(args, "SCORE")?,
+            Some("STOPWORDS") => {
+                self.analyzer.stop_words =
+                    counted(args, "STOPWORDS", STOP_WORDS_MAX)?.into_iter().map(|word| fold_case(word).into()).collect();
+                self.has_own_stop_words = true;
+            }
+            Some("LANGUAGE") => self.language = Language::parse(args)?,
+            Some(flag) => self.flags.push(flag),
+            None if args.is_empty() => return Err(Error::syntax("missing SCHEMA")),
+            None => return refuse(args, "option"),
+        }
+        Ok(())
+    }
+
+    /// A part of the definition that the release of level 3 refuses.
+    fn level_4_feature(&self) -> Option<&'static str> {
+        let of_field = |field: &Field| match field.kind {
+            Kind::Geo => Some("GEO"),
+            Kind::Vector(options) if options.element != Element::Float32 => Some(options.element.name()),
+            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX"].into_iter().find(|flag| field.has(flag)),
+        };
+        (self.is_json.then_some("ON JSON"))
+            .or((self.language != Language::NONE).then_some("LANGUAGE"))
+            .or((!self.analyzer.stop_words.is_empty()).then_some("STOPWORDS"))
+            .or_else(|| self.fields.iter().find_map(of_field))
+    }
+
+    /// The definition after `FT.ALTER`, given the arguments that follow the index name.
+    #[doc(hidden)]
+    pub fn alter(&self, arguments: &[&[u8]]) -> Result<Schema> {
+        let added = match arguments {
+            [schema, add, added @ ..] if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") => added,
+            [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => return Err(unsupported(format_args!("option {}", quoted(option)))),
+            _ => return Err(Error::syntax("expected SCHEMA ADD")),
+        };
+        let fields = parse_fields(&mut Args::new(added), self.is_json)?;
+        let altered = Schema::from_stored(&[&split_stored(&self.encoded)?, added].concat());
+        match altered {
+            Ok(altered) if !altered.fields.iter().eq(self.fields.iter().chain(&fields)) => {
+                Err(Error::syntax(format!("{} cannot be the name of an added field", quoted(added[0]))))
+            }
+            altered => altered,
+        }
     }
 
     /// The stored form: each argument after its length, a little-endian `u32`.
@@ -72,15 +166,15 @@ impl Schema {
     }
 
     /// Parses the stored form.
-    pub fn decode(mut bytes: &[u8]) -> Result<Schema> {
-        let mut arguments = Vec::new();
-        while !bytes.is_empty() {
-            let split = bytes.split_first_chunk().and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
-            let (argument, rest) = split.ok_or_else(|| Error::syntax("truncated index definition"))?;
-            arguments.push(argument);
-            bytes = rest;
+    pub fn decode(bytes: &[u8]) -> Result<Schema> {
+        Schema::from_stored(&split_stored(bytes)?)
+    }
+
+    fn from_stored(arguments: &[&[u8]]) -> Result<Schema> {
+        match arguments.strip_prefix(&LEVEL_4_RULES) {
+            Some(arguments) => Schema::parse_with_rules(FeatureLevel::V4, arguments),
+            None => Schema::parse_with_rules(FeatureLevel::V3, arguments),
         }
-        Schema::parse(&arguments)
     }
 
     /// The name of the index.
@@ -93,6 +187,12 @@ impl Schema {
         &self.prefixes
     }
 
+    /// The JSONPath of each field, or `None` for an index of hashes. The caller validates them.
+    #[doc(hidden)]
+    pub fn json_paths(&self) -> Option<impl Iterator<Item = &str>> {
+        self.is_json.then(|| self.fields.iter().map(|field| &*field.identifier))
+    }
+
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -100,34 +200,50 @@ impl Schema {
     pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
         self.fields.iter().position(|field| field.name.as_bytes() == name)
     }
-}
 
-/// Parses the options through `SCHEMA`, and returns the prefixes.
-fn parse_options(args: &mut Args<'_>) -> Result<Vec<Vec<u8>>> {
-    let mut prefixes = Vec::new();
-    while !args.keyword("SCHEMA") {
-        match args.one_of(&["ON", "PREFIX", "SCORE", "STOPWORDS", "NOOFFSETS", "NOHL", "NOFREQS", "MAXTEXTFIELDS"]) {
-            Some("ON") if !args.keyword("HASH") => return refuse(args, "key type"),
-            Some("PREFIX") => prefixes = counted(args, "PREFIX", FIELDS_MAX)?,
-            Some("SCORE") => _ = number(args, "SCORE")?,
-            Some("STOPWORDS") if !args.keyword("0") => return Err(unsupported("a STOPWORDS list")),
-            Some(_) => {}
-            None if args.is_empty() => return Err(Error::syntax("missing SCHEMA")),
-            None => return refuse(args, "option"),
+    /// The position of a field, which must have the type `kind` if one is given.
+    pub(crate) fn require(&self, name: &[u8], kind: Option<&str>) -> Result<usize> {
+        let position = self.position(name).ok_or_else(|| Error::syntax(format!("unknown field {}", quoted(name))))?;
+        match (self.fields[position].kind.name(), kind) {
+            (actual, Some(kind)) if actual != kind => Err(Error::syntax(format!("field {} is {actual}, not {kind}", quoted(name)))),
+            _ => Ok(position),
         }
     }
-    prefixes.iter().try_for_each(|prefix| at_most(prefix.len(), NAME_BYTES_MAX, "bytes in a prefix"))?;
-    Ok(if prefixes.is_empty() { vec![Vec::new()] } else { prefixes.into_iter().map(Vec::from).collect() })
+}
+
+fn split_stored(mut bytes: &[u8]) -> Result<Vec<&[u8]>> {
+    let mut arguments = Vec::new();
+    while !bytes.is_empty() {
+        let split = bytes.split_first_chunk().and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
+        let (argument, rest) = split.ok_or_else(|| Error::syntax("truncated index definition"))?;
+        arguments.push(argument);
+        bytes = rest;
+    }
+    Ok(arguments)
+}
+
+fn parse_fields(args: &mut Args<'_>, is_json: bool) -> Result<Vec<Field>> {
+    let mut fields: Vec<Field> = Vec::new();
+    while fields.is_empty() || !args.is_empty() {
+        let field = Field::parse(args, is_json)?;
+        if fields.iter().any(|other| other.name == field.name) {
+            return Err(Error::syntax(format!("Duplicate field in schema - {}", field.name.escape_debug())));
+        }
+        fields.push(field);
+        at_most(fields.len(), FIELDS_MAX, "fields")?;
+    }
+    Ok(fields)
 }
 
 impl Field {
-    fn parse(args: &mut Args<'_>) -> Result<Field> {
+    fn parse(args: &mut Args<'_>, is_json: bool) -> Result<Field> {
         let identifier = name(args, "a field name")?;
         let name = if args.keyword("AS") { name(args, "an alias")? } else { identifier.clone() };
         let kind = match args.one_of(&TYPES) {
-            Some("TAG") => Kind::Terms(Tokenizer::Tags { separator: b',', is_case_sensitive: false }),
-            Some("TEXT") => Kind::Terms(Tokenizer::Words),
+            Some("TAG") => Kind::Tag(TagOptions { separator: (!is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false }),
+            Some("TEXT") => Kind::Text,
             Some("NUMERIC") => Kind::Numeric,
+            Some("GEO") => Kind::Geo,
             Some(_) => Kind::Vector(VectorOptions::parse(args)?),
             None => return refuse(args, &format!("field {}: type", quoted(&name))),
         };
@@ -143,26 +259,33 @@ impl Field {
         if ahead.one_of(&["WEIGHT", "SEPARATOR"]).is_some() && (ahead.keyword("AS") || ahead.one_of(&TYPES).is_some()) {
             return Ok(false);
         }
-        if let Some(option) = args.one_of(&["PHONETIC", "WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX"]) {
-            return Err(unsupported(format_args!("field option '{option}'")));
+        if args.keyword("PHONETIC") {
+            return Err(unsupported("field option 'PHONETIC'"));
         }
         match &mut self.kind {
-            Kind::Terms(Tokenizer::Tags { separator, .. }) if args.keyword("SEPARATOR") => match args.bytes("the separator")? {
-                [byte] => *separator = *byte,
+            Kind::Tag(options) if args.keyword("SEPARATOR") => match args.bytes("the separator")? {
+                [byte] => options.separator = Some(*byte),
                 _ => return Err(Error::syntax("SEPARATOR must be one byte")),
             },
-            Kind::Terms(Tokenizer::Tags { is_case_sensitive, .. }) if args.keyword("CASESENSITIVE") => {
-                *is_case_sensitive = true;
+            Kind::Tag(options) if args.keyword("CASESENSITIVE") => {
+                options.is_case_sensitive = true;
                 self.flags.push("CASESENSITIVE");
             }
-            Kind::Terms(Tokenizer::Words) if args.keyword("WEIGHT") => self.weight = number(args, "WEIGHT")?,
-            _ => match args.one_of(&["SORTABLE", "UNF", "NOSTEM", "INDEXMISSING"]) {
+            Kind::Tag(options) if args.keyword("INDEXEMPTY") => {
+                options.indexes_empty = true;
+                self.flags.push("INDEXEMPTY");
+            }
+            Kind::Text if args.keyword("WEIGHT") => self.weight = number(args, "WEIGHT")?,
+            Kind::Vector(_) if args.keyword("NOINDEX") => return Err(unsupported("NOINDEX on a VECTOR field")),
+            _ => match args.one_of(&["SORTABLE", "UNF", "NOSTEM", "INDEXMISSING", "INDEXEMPTY", "NOINDEX", "WITHSUFFIXTRIE"]) {
                 Some(flag) => self.flags.push(flag),
                 None => return Ok(false),
             },
         }
         Ok(true)
     }
-}
 
-const TYPES: [&str; 4] = ["TAG", "TEXT", "NUMERIC", "VECTOR"];
+    pub(crate) fn has(&self, flag: &str) -> bool {
+        self.flags.contains(&flag)
+    }
+}

@@ -1,9 +1,13 @@
 //! Tests over an in-memory source. Slices are tiny in test builds, so every query is interrupted often.
 
+mod pipelines;
+mod text;
+
 use crate::vector::Metric;
 use crate::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use store::FeatureLevel;
 
 type Fields = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -47,10 +51,10 @@ impl Hash for (u8, &Fields) {
     }
 }
 
-struct Rng(u64);
+pub(crate) struct Rng(pub(crate) u64);
 
 impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
     }
@@ -74,12 +78,17 @@ struct Fixture {
     hashes: Hashes,
     index: Index,
     running: Vec<Execution<()>>,
+    readable: Option<KeyFilter>,
 }
 
 impl Fixture {
     fn new(fields: &str) -> Fixture {
-        let schema = Schema::parse(&words(&format!("index SCHEMA {fields}"))).unwrap();
-        let mut fixture = Fixture { hashes: Hashes::default(), index: Index::new(Arc::new(schema), 1), running: Vec::new() };
+        Fixture::of(Schema::parse(&words(&format!("index SCHEMA {fields}"))).unwrap())
+    }
+
+    fn of(schema: Schema) -> Fixture {
+        let mut fixture =
+            Fixture { hashes: Hashes::default(), index: Index::new(Arc::new(schema), 1), running: Vec::new(), readable: None };
         fixture.settle();
         fixture
     }
@@ -119,27 +128,35 @@ impl Fixture {
 
     /// Runs each set of partitions as if it were another group.
     fn run(&self, plan: &Arc<Plan>, groups: &[&[u8]]) -> Result<Output> {
+        self.merge(plan, groups)?.finish(plan)
+    }
+
+    fn merge(&self, plan: &Arc<Plan>, groups: &[&[u8]]) -> Result<Partial> {
+        let plan = &match plan.corpus_plan() {
+            Some(first) => Arc::new(plan.with_corpus(&self.merge(&Arc::new(first), groups)?)),
+            None => plan.clone(),
+        };
         let mut merged = Partial::default();
         for partitions in groups {
-            let mut execution = Execution::new(plan.clone(), partitions.iter().copied().collect(), None, ());
+            let mut execution = Execution::new(plan.clone(), partitions.iter().copied().collect(), self.readable.clone(), ());
             while !execution.step(&self.index, &self.hashes)? {}
             merged.merge(plan, Partial::decode(plan, &execution.take_result().encode())?)?;
         }
-        merged.finish(plan)
+        Ok(merged)
     }
 
     /// The overlapping group must be ignored.
     fn show(&self, verb: Verb, query: &str, options: &str) -> String {
-        let output = match self.plan(verb, query, options, &[0.0, 0.0]).and_then(|plan| self.run(&plan, &[&[0], &[0, 1], &[1]])) {
+        let plan = self.plan(verb, query, options, &[0.0, 0.0]);
+        let output = match plan.and_then(|plan| self.run(&plan, &[&[0], &[0, 1], &[1]])) {
             Ok(output) => output,
             Err(error) => return error.to_string(),
         };
         let mut parts = vec![output.total.to_string()];
         for Hit { key, fields } in output.hits {
             parts.extend((verb == Verb::Search).then(|| key.escape_ascii().to_string()));
-            parts.extend(
-                fields.iter().map(|(name, value)| format!("{}={}", name.escape_ascii(), value.as_deref().unwrap_or(b"nil").escape_ascii())),
-            );
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            parts.extend(fields.iter().map(|(name, value)| format!("{}={}", text(name), text(value.as_deref().unwrap_or(b"nil")))));
         }
         parts.join(" ")
     }
@@ -172,7 +189,7 @@ const FILTERS: &[(&str, &str)] = &[
     ("@weight:[(5 (5] | @weight:[9 1]", "0"),
     ("@weight!=10", "3 b c d"),
     ("ismissing(@weight)", "1 d"),
-    ("apple RED", "2 a b"),
+    ("apple RED", "2 b a"),
     ("\"red apple\"", "1 a"),
     ("äpf* e-mail", "1 c"),
     ("@name:(pie | mail) -@tag:{red}", "1 c"),
@@ -217,12 +234,11 @@ fn filters_and_pipelines() {
 fn errors_name_their_cause() {
     let shop = Fixture::shop();
     for (query, options, expected) in [
-        ("%aple%", "", "fuzzy"),
-        ("*ple", "", "suffix"),
-        ("@tag:{r*d}", "", "infix"),
-        ("w'a?'", "", "wildcard"),
-        ("~apple", "", "optional"),
-        ("(apple)=>{$weight: 2}", "", "attribute 'weight'"),
+        ("@tag:{r*d}", "", "w'pattern'"),
+        ("%%aple%", "", "expected '%%'"),
+        (&format!("w'{}'", "?".repeat(128)), "", "127 bytes"),
+        ("(apple)=>{$phonetic: true}", "", "attribute 'phonetic'"),
+        ("apple", "ADDSCORES SCORER HAMMING", "scorer 'HAMMING'"),
         ("@size:[1 2]", "", "unknown field 'size'"),
         ("@tag:red", "", "TAG field"),
         ("@weight:[nan 1]", "", "'nan' is not a number"),
@@ -231,19 +247,19 @@ fn errors_name_their_cause() {
         ("*=>[KNN 1 @tag $v]", "", "TAG, not VECTOR"),
         (&"(".repeat(100_000), "", "nesting"),
         (&"a ".repeat(5000), "", "4096 clauses"),
-        ("*", "APPLY 1 AS x", "'APPLY' is not supported"),
-        ("*", "GROUPBY 0 REDUCE TOLIST 1 @tag", "'TOLIST' is not supported"),
+        ("*", "WITHSCHEMA", "'WITHSCHEMA' is not supported"),
+        ("*", "GROUPBY 0 REDUCE COLLECT 1 @tag", "'COLLECT' is not supported"),
         ("*", "GROUPBY 0 SORTBY 1 @tag", "preceding GROUPBY"),
     ] {
         let error = shop.show(Verb::Aggregate, query, options);
         assert!(error.contains(expected), "{error}");
     }
     for (definition, expected) in [
-        ("i ON JSON SCHEMA a TAG", "'JSON' is not supported"),
-        ("i SCHEMA a GEO", "'GEO' is not supported"),
+        ("i LANGUAGE klingon SCHEMA a TAG", "'klingon' is not supported"),
+        ("i SCHEMA a GEOSHAPE", "'GEOSHAPE' is not supported"),
         ("i SCHEMA a TEXT PHONETIC dm:en", "'PHONETIC' is not supported"),
-        ("i SCHEMA a TAG a TEXT", "duplicate"),
-        ("i SCHEMA a VECTOR FLAT 2 TYPE INT8", "'INT8' is not supported"),
+        ("i SCHEMA a TAG a TEXT", "Duplicate field"),
+        ("i SCHEMA a VECTOR FLAT 2 TYPE INT4", "'INT4' is not supported"),
         ("i SCHEMA a VECTOR HNSW 2 DIM 4", "needs TYPE"),
     ] {
         let error = Schema::parse(&words(definition)).unwrap_err();
@@ -254,19 +270,86 @@ fn errors_name_their_cause() {
 #[test]
 fn the_stored_definition_keeps_its_format() {
     let stored = b"\x01\0\0\0i\x06\0\0\0SCHEMA\x01\0\0\0a\x03\0\0\0TAG";
-    assert_eq!(Schema::decode(stored), Schema::parse(&words("i SCHEMA a TAG")));
-    assert_eq!(Schema::decode(stored).unwrap().encoded(), stored);
-    assert!((0..stored.len()).all(|length| Schema::decode(&stored[..length]).is_err()));
+    for (level, stored) in [(FeatureLevel::V3, stored.to_vec()), (FeatureLevel::V4, [&b"\0\0\0\0\x01\0\0\x004"[..], stored].concat())] {
+        assert_eq!(Schema::decode(&stored), Schema::parse_at(level, &words("i SCHEMA a TAG")));
+        assert_eq!(Schema::decode(&stored).unwrap().encoded(), stored);
+        assert!((0..stored.len()).all(|length| Schema::decode(&stored[..length]).is_err()));
+    }
+}
+
+#[test]
+fn level_3_refuses_what_its_release_does() {
+    let vector = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC L2";
+    for definition in ["ON JSON SCHEMA $.a TAG", "LANGUAGE english SCHEMA a TEXT", "STOPWORDS 1 x SCHEMA a TEXT", "SCHEMA a GEO", vector] {
+        assert_eq!(Schema::parse_at(FeatureLevel::V3, &words(&format!("i {definition}"))).unwrap_err().code, "UPGRADE", "{definition}");
+    }
+    let shop = Fixture::shop();
+    let is_allowed = |verb, query, options| shop.plan(verb, query, options, &[0.0, 0.0]).unwrap().require_level(FeatureLevel::V3).is_ok();
+    assert!(FILTERS.iter().all(|(query, _)| is_allowed(Verb::Search, query, "")));
+    assert!(PIPELINES.iter().all(|(verb, query, options, _)| is_allowed(*verb, query, options)));
+    assert!(["%a%", "*a", "~a", "w'a'", "a=>{$weight: 2}"].iter().all(|query| !is_allowed(Verb::Search, query, "")));
+    assert!(["APPLY 1", "DIALECT 1", "GROUPBY 0 REDUCE TOLIST 1 @tag"].iter().all(|options| !is_allowed(Verb::Aggregate, "*", options)));
+}
+
+#[test]
+fn altering_adds_fields_and_keeps_the_rules() {
+    for level in [FeatureLevel::V3, FeatureLevel::V4] {
+        let schema = Schema::parse_at(level, &words("i SCHEMA a TEXT")).unwrap();
+        let altered = schema.alter(&words("SCHEMA ADD b TAG c NUMERIC"));
+        assert_eq!(altered, Schema::parse_at(level, &words("i SCHEMA a TEXT b TAG c NUMERIC")));
+        for invalid in ["SCHEMA ADD a TAG", "SCHEMA ADD", "SCHEMA ADD SORTABLE TAG TAG TAG", "SKIPINITIALSCAN SCHEMA ADD b TAG", "SCHEMA"] {
+            assert!(schema.alter(&words(invalid)).is_err(), "{invalid}");
+        }
+    }
+}
+
+#[test]
+fn circles_match_by_distance() {
+    let mut cities = Fixture::new("at GEO");
+    for (key, at) in [("london", "-0.1276,51.5072"), ("paris", "2.3522, 48.8566"), ("fiji", "179.9 -17"), ("invalid", "181,0")] {
+        cities.put(key, &[("at", at.as_bytes())]);
+    }
+    for (query, options, expected) in [
+        ("@at:[2.35 48.85 $ten km]", "", "1 paris"),
+        ("@at:[2.3522 48.8566 343 km]", "", "1 paris"),
+        ("@at:[2.3522 48.8566 214 MI]", "", "2 london paris"),
+        ("@at:[-179.9 -17 22000 m]", "", "1 fiji"),
+        ("*", "GEOFILTER at 0 0 inf ft", "3 fiji london paris"),
+        ("@at:[0 0 1 au]", "", "ERR unit 'au' is not supported"),
+    ] {
+        assert_eq!(cities.show(Verb::Search, query, &format!("NOCONTENT {options}")), expected, "{query}");
+    }
+}
+
+#[test]
+fn every_component_type_decodes() {
+    let float64 = [(-2_f64).to_le_bytes(), 3_f64.to_le_bytes()].concat();
+    for (element, bytes, expected) in [
+        ("FLOAT16", &[0, 0xc0, 0, 0x42][..], [-2.0, 3.0]),
+        ("BFLOAT16", &[0, 0xc0, 0x40, 0x40], [-2.0, 3.0]),
+        ("FLOAT64", &float64, [-2.0, 3.0]),
+        ("INT8", &[0xfe, 3], [-2.0, 3.0]),
+        ("UINT8", &[0xfe, 3], [254.0, 3.0]),
+    ] {
+        let definition = format!("FLAT 6 TYPE {element} DIM 2 DISTANCE_METRIC L2");
+        let options = vector::VectorOptions::parse(&mut store::Args::new(&words(&definition))).unwrap();
+        assert_eq!(*options.decode(bytes).unwrap(), expected, "{element}");
+        assert!(options.decode(&bytes[1..]).is_err());
+        assert_eq!(options.decode(&vec![0xff; bytes.len()]).is_err(), element.contains("FLOAT"), "{element}");
+    }
+}
+
+/// `a`, or its start followed by the end of `b`.
+fn splice<T: Copy>(rng: &mut Rng, a: &[T], b: &[T]) -> Vec<T> {
+    if rng.below(2) == 0 { a.to_vec() } else { [&a[..rng.below(a.len() + 1)], &b[rng.below(b.len() + 1)..]].concat() }
 }
 
 #[test]
 fn mutated_requests_never_panic() {
-    fn splice<T: Copy>(rng: &mut Rng, a: &[T], b: &[T]) -> Vec<T> {
-        if rng.below(2) == 0 { a.to_vec() } else { [&a[..rng.below(a.len() + 1)], &b[rng.below(b.len() + 1)..]].concat() }
-    }
     let (shop, mut rng, mut answered) = (Fixture::shop(), Rng(1), 0);
-    let definition =
-        words("i PREFIX 1 p SCHEMA a AS b TAG SEPARATOR ; t TEXT WEIGHT 2 v VECTOR HNSW 8 M 4 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP");
+    let definition = words(
+        "i ON JSON STOPWORDS 1 x LANGUAGE german PREFIX 1 p SCHEMA g GEO NOINDEX a AS b TAG SEPARATOR ; t TEXT WEIGHT 2 v VECTOR HNSW 8 M 4 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP",
+    );
     for _ in 0..5000 {
         let [a, b] = [(); 2].map(|()| FILTERS[rng.below(FILTERS.len())].0.as_bytes());
         let [c, d] = [(); 2].map(|()| PIPELINES[rng.below(PIPELINES.len())]);

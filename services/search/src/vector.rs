@@ -38,8 +38,48 @@ impl Metric {
     }
 }
 
+/// The type of a component in a hash or a query.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Element {
+    Float16,
+    BFloat16,
+    Float32,
+    Float64,
+    Int8,
+    Uint8,
+}
+
+impl Element {
+    const ALL: [Element; 6] = [Element::Float16, Element::BFloat16, Element::Float32, Element::Float64, Element::Int8, Element::Uint8];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["FLOAT16", "BFLOAT16", "FLOAT32", "FLOAT64", "INT8", "UINT8"][self as usize]
+    }
+
+    fn bytes(self) -> usize {
+        [2, 2, 4, 8, 1, 1][self as usize]
+    }
+
+    fn decode(self, bytes: &[u8]) -> Box<[f32]> {
+        fn each<const N: usize>(bytes: &[u8], convert: impl Fn([u8; N]) -> f32) -> Box<[f32]> {
+            bytes.as_chunks().0.iter().copied().map(convert).collect()
+        }
+        match self {
+            // simsimd would read infinities and NaN as large numbers.
+            Element::Float16 if bytes.as_chunks().0.iter().any(|[_, high]| high & 0x7c == 0x7c) => each(bytes, |[_, _]| f32::NAN),
+            Element::Float16 => each(bytes, |bits| simsimd::f16(u16::from_le_bytes(bits)).to_f32()),
+            Element::BFloat16 => each(bytes, |[low, high]| f32::from_le_bytes([0, 0, low, high])),
+            Element::Float32 => each(bytes, f32::from_le_bytes),
+            Element::Float64 => each(bytes, |bits| f64::from_le_bytes(bits) as f32),
+            Element::Int8 => each(bytes, |bits| i8::from_le_bytes(bits).into()),
+            Element::Uint8 => each(bytes, |[byte]| byte.into()),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct VectorOptions {
+    pub(crate) element: Element,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
     pub(crate) is_hnsw: bool,
@@ -58,12 +98,15 @@ impl VectorOptions {
         let is_hnsw = algorithm == "HNSW";
         let attributes = counted(args, algorithm, 32)?;
         let args = &mut Args::new(&attributes);
-        let (mut has_type, mut dimensions, mut metric) = (false, None, None);
+        let (mut element, mut dimensions, mut metric) = (None, None, None);
         let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 64, 0.01);
         while !args.is_empty() {
             let common = args.one_of(&["TYPE", "DIM", "DISTANCE_METRIC", "INITIAL_CAP", "BLOCK_SIZE"]);
             match common.or_else(|| args.one_of(if is_hnsw { &["M", "EF_CONSTRUCTION", "EF_RUNTIME", "EPSILON"] } else { &[] })) {
-                Some("TYPE") => has_type = args.keyword("FLOAT32") || refuse(args, "vector type")?,
+                Some("TYPE") => match Element::ALL.into_iter().find(|element| args.keyword(element.name())) {
+                    None => return refuse(args, "vector type"),
+                    found => element = found,
+                },
                 Some("DIM") => dimensions = Some(integer(args, "DIM", 1..=DIMENSIONS_MAX)?),
                 Some("DISTANCE_METRIC") => {
                     metric = [Metric::Cosine, Metric::L2, Metric::InnerProduct].into_iter().find(|metric| args.keyword(metric.name()));
@@ -79,19 +122,24 @@ impl VectorOptions {
                 None => return refuse(args, &format!("{algorithm} attribute")),
             }
         }
-        let (true, Some(dimensions), Some(metric)) = (has_type, dimensions, metric) else {
+        let (Some(element), Some(dimensions), Some(metric)) = (element, dimensions, metric) else {
             return Err(Error::syntax("a VECTOR field needs TYPE, DIM and DISTANCE_METRIC"));
         };
-        Ok(VectorOptions { dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
+        Ok(VectorOptions { element, dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
     }
 
-    /// Decodes little-endian floats, and scales them to unit length for the cosine metric.
+    /// Decodes and normalizes little-endian components.
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Box<[f32]>> {
-        let expected = self.dimensions * size_of::<f32>();
+        let expected = self.dimensions * self.element.bytes();
         if bytes.len() != expected {
             return Err(Error::syntax(format!("the vector has {} bytes, but DIM {} needs {expected}", bytes.len(), self.dimensions)));
         }
-        let mut vector: Box<[f32]> = bytes.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect();
+        let mut vector = self.element.decode(bytes);
+        self.normalize(&mut vector).map(|()| vector)
+    }
+
+    /// Validates the components, and scales them to unit length for the cosine metric.
+    pub(crate) fn normalize(&self, vector: &mut [f32]) -> Result<()> {
         if !vector.iter().all(|component| component.abs() <= COMPONENT_MAX) {
             return Err(Error::syntax(format!("a vector component is NaN or exceeds {COMPONENT_MAX:e}")));
         }
@@ -102,7 +150,7 @@ impl VectorOptions {
             }
             vector.iter_mut().for_each(|component| *component = (f64::from(*component) / length) as f32);
         }
-        Ok(vector)
+        Ok(())
     }
 
     /// The work units of one distance.

@@ -16,14 +16,16 @@ const MISSING: u32 = u32::MAX;
 const TABLE_ENTRY_BYTES: usize = 14;
 
 pub(crate) struct Document {
-    /// The key, then each field's value, as written by [`push_cell`]. A number is an `f64`, and a vector is empty.
+    /// The key, then each field's value, as written by [`push_cell`]. See [`super::extract`] for their forms.
     cells: Box<[u8]>,
     /// When the key or an indexed field expires; `u64::MAX` if never.
     pub(super) expires_at: u64,
+    /// The number of terms in all TEXT fields.
+    pub(crate) length: u32,
     pub(crate) partition: u8,
 }
 
-pub(super) fn push_cell(cells: &mut Vec<u8>, value: Option<&[u8]>) {
+pub(crate) fn push_cell(cells: &mut Vec<u8>, value: Option<&[u8]>) {
     cells.extend_from_slice(&value.map_or(MISSING, |value| value.len() as u32).to_le_bytes());
     cells.extend_from_slice(value.unwrap_or_default());
 }
@@ -38,8 +40,13 @@ pub(super) fn cells(mut bytes: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     })
 }
 
-pub(crate) fn number_of(cell: &[u8]) -> f64 {
-    f64::from_le_bytes(cell.try_into().expect("a numeric cell holds an f64"))
+/// The items of a list that was written with [`push_cell`].
+pub(crate) fn items(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    cells(list).map_while(|item| item)
+}
+
+pub(crate) fn numbers(cell: &[u8]) -> impl Iterator<Item = f64> {
+    cell.as_chunks().0.iter().copied().map(f64::from_le_bytes)
 }
 
 impl Document {
@@ -72,6 +79,7 @@ pub(crate) struct Documents {
     free: RoaringBitmap,
     len: usize,
     cell_bytes: usize,
+    total_length: u64,
 }
 
 /// Widens a stored hash, because the table uses both its top and bottom bits.
@@ -83,7 +91,13 @@ impl Documents {
     pub(super) fn new(seed: u64) -> Documents {
         let (live, free) = Default::default();
         let (tables, hasher) = (vec![HashTable::new(); 256], FixedState::with_seed(seed));
-        Documents { slots: Slots::new(), tables, hasher, live, by_partition: vec![RoaringBitmap::new(); 256], free, len: 0, cell_bytes: 0 }
+        let by_partition = vec![RoaringBitmap::new(); 256];
+        Documents { slots: Slots::new(), tables, hasher, live, by_partition, free, len: 0, cell_bytes: 0, total_length: 0 }
+    }
+
+    /// The sum of every [`Document::length`].
+    pub(crate) fn total_length(&self) -> u64 {
+        self.total_length
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -94,7 +108,7 @@ impl Documents {
         &self.live
     }
 
-    pub(super) fn ids_in(&self, partition: u8) -> &RoaringBitmap {
+    pub(crate) fn ids_in(&self, partition: u8) -> &RoaringBitmap {
         &self.by_partition[usize::from(partition)]
     }
 
@@ -102,7 +116,7 @@ impl Documents {
         self.slots.get(id)
     }
 
-    pub(super) fn find(&self, key: &[u8]) -> Option<DocId> {
+    pub(crate) fn find(&self, key: &[u8]) -> Option<DocId> {
         let (table, hash) = self.locate(key);
         self.tables[table].find(spread(hash), |entry| entry.0 == hash && self[entry.1].key() == key).map(|entry| entry.1)
     }
@@ -121,13 +135,14 @@ impl Documents {
         self.len += 1;
         let (table, hash) = self.locate(key);
         self.tables[table].insert_unique(spread(hash), (hash, id), |entry| spread(entry.0));
-        self.slots.insert(id, Document { cells: Box::default(), expires_at: u64::MAX, partition });
+        self.slots.insert(id, Document { cells: Box::default(), expires_at: u64::MAX, length: 0, partition });
         id
     }
 
-    pub(super) fn update(&mut self, id: DocId, cells: &[u8], expires_at: u64) {
+    pub(super) fn update(&mut self, id: DocId, cells: &[u8], expires_at: u64, length: u32) {
         let document = self.slots.get_mut(id).expect("the ID is in use");
-        document.expires_at = expires_at;
+        self.total_length = self.total_length + u64::from(length) - u64::from(document.length);
+        (document.expires_at, document.length) = (expires_at, length);
         if document.cells.len() == cells.len() {
             document.cells.copy_from_slice(cells);
         } else {
@@ -148,6 +163,7 @@ impl Documents {
         self.by_partition[usize::from(document.partition)].remove(id);
         self.free.insert(id);
         self.len -= 1;
+        self.total_length -= u64::from(document.length);
         self.cell_bytes -= allocation_bytes(document.cells.len());
     }
 

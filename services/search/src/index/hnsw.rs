@@ -31,12 +31,13 @@ pub(crate) struct Vectors {
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
-    /// Copies of a vector beyond [`LINKED_COPIES_MAX`]. Queries scan them.
-    duplicates: RoaringBitmap,
+    /// Copies of a vector beyond [`LINKED_COPIES_MAX`], and documents with several vectors. Queries scan them.
+    unlinked: RoaringBitmap,
     node_bytes: usize,
 }
 
 struct Node {
+    /// One vector, or several in a row.
     vector: Box<[f32]>,
     /// Every layer's links, padded with [`NO_LINK`]. Empty while the node is not in the graph.
     links: Box<[DocId]>,
@@ -66,12 +67,12 @@ impl PartialOrd for Neighbor {
 
 impl Vectors {
     pub(super) fn new(options: VectorOptions) -> Vectors {
-        let (pending, duplicates) = Default::default();
-        Vectors { options, nodes: Slots::new(), by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX], pending, duplicates, node_bytes: 0 }
+        let (pending, unlinked) = Default::default();
+        Vectors { options, nodes: Slots::new(), by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX], pending, unlinked, node_bytes: 0 }
     }
 
     pub(crate) fn distance(&self, id: DocId, query: &[f32]) -> Option<f32> {
-        self.nodes.get(id).map(|node| self.options.metric.distance(&node.vector, query))
+        self.nodes.get(id)?.vector.chunks(query.len()).map(|vector| self.options.metric.distance(vector, query)).reduce(f32::min)
     }
 
     pub(super) fn pending(&self) -> &RoaringBitmap {
@@ -80,7 +81,7 @@ impl Vectors {
 
     /// The vectors that a graph search may not reach.
     pub(crate) fn outside_graph(&self) -> RoaringBitmap {
-        &self.pending | &self.duplicates
+        &self.pending | &self.unlinked
     }
 
     pub(super) fn replace(&mut self, id: DocId, vector: Option<Box<[f32]>>) {
@@ -89,20 +90,20 @@ impl Vectors {
         }
         self.remove(id);
         let Some(vector) = vector else { return };
-        self.node_bytes += self.bytes_of(id);
-        self.nodes.insert(id, Node { vector, links: Box::default(), lost: 0 });
+        self.node_bytes += self.bytes_of(id, &vector);
         if self.options.is_hnsw {
-            self.pending.insert(id);
+            if vector.len() == self.options.dimensions { &mut self.pending } else { &mut self.unlinked }.insert(id);
         }
+        self.nodes.insert(id, Node { vector, links: Box::default(), lost: 0 });
     }
 
     fn remove(&mut self, id: DocId) {
         let Some(node) = self.nodes.remove(id) else { return };
         let (top, base) = (self.top_layer(id), self.span(0));
-        self.node_bytes -= self.bytes_of(id);
+        self.node_bytes -= self.bytes_of(id, &node.vector);
         self.by_top_layer[top].remove(id);
         self.pending.remove(id);
-        self.duplicates.remove(id);
+        self.unlinked.remove(id);
         for (position, &other) in node.links.iter().enumerate() {
             let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };
             neighbor.links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
@@ -134,7 +135,7 @@ impl Vectors {
         node.lost = 0;
         if copies >= LINKED_COPIES_MAX {
             node.links = Box::default();
-            self.duplicates.insert(id);
+            self.unlinked.insert(id);
         } else {
             if node.links.is_empty() {
                 node.links = links;
@@ -234,9 +235,9 @@ impl Vectors {
     }
 
     /// Links are charged from the start, so that background linking cannot exceed the memory limit.
-    fn bytes_of(&self, id: DocId) -> usize {
+    fn bytes_of(&self, id: DocId, vector: &[f32]) -> usize {
         let links = if self.options.is_hnsw { self.span(self.top_layer(id)).end } else { 0 };
-        allocation_bytes(self.options.dimensions * size_of::<f32>()) + allocation_bytes(links * size_of::<DocId>())
+        allocation_bytes(size_of_val(vector)) + allocation_bytes(links * size_of::<DocId>())
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -1,31 +1,34 @@
 //! One shard's part of an index.
 //!
-//! Every change goes through [`Index::refresh`], which makes a document equal to the hash as it is now. It is idempotent, so a
+//! Every change goes through [`Index::refresh`], which makes a document equal to its key as it is now. It is idempotent, so a
 //! backfill needs no coordination with concurrent writes.
 
 pub(crate) mod documents;
+pub(crate) mod extract;
 pub(crate) mod hnsw;
 mod retries;
 mod slots;
 pub(crate) mod terms;
 
-use crate::args::{at_most, parse_number, quoted};
+use crate::geo::Point;
 use crate::info::Stats;
-use crate::limits::{DOCUMENT_BYTES_MAX, NAME_BYTES_MAX, SLICE_UNITS, UNIT_BYTES};
+use crate::limits::{NAME_BYTES_MAX, SLICE_UNITS, UNIT_BYTES};
 use crate::schema::Kind;
-use crate::{Execution, KeyFilter, Partial, Partitions, Schema};
-use documents::{Documents, cells, number_of, push_cell};
+use crate::source::{self, Stored};
+use crate::text::language::Language;
+use crate::{Execution, Hash, KeyFilter, Partial, Partitions, Schema, Source};
+use documents::{Documents, cells};
+use extract::{Extracted, each_term};
 use hnsw::Vectors;
 use retries::Retries;
 use roaring::RoaringBitmap;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use store::{Error, Result};
 use terms::Terms;
 
 pub(crate) type DocId = u32;
 
-/// Documents ordered by a number or a time.
+/// Documents ordered by a number, a place or a time.
 pub(crate) type Ordered = BTreeSet<(u64, DocId)>;
 
 /// An entry's share of an [`Ordered`], at the average fill.
@@ -33,28 +36,6 @@ const ORDERED_ENTRY_BYTES: usize = 32;
 /// The work units of updating one posting or tree.
 const UPDATE_UNITS: usize = 8;
 const SCRATCH_BYTES_KEPT: usize = 4096;
-
-/// The hashes of one database on one shard, at one time. Expired keys and fields are absent.
-pub trait Source {
-    /// The time in Unix milliseconds. It never decreases.
-    fn now(&self) -> u64;
-    /// The hash at `key`.
-    fn hash(&self, key: &[u8]) -> Option<impl Hash>;
-    /// Visits a few keys of a partition, starting at cursor zero. Returns the next cursor, or `None` at the end.
-    fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32>;
-}
-
-/// A hash, read in place.
-pub trait Hash {
-    /// The key's partition.
-    fn partition(&self) -> u8;
-    /// When the whole hash expires.
-    fn expires_at(&self) -> Option<u64>;
-    /// A field's value and expiry time.
-    fn field(&self, name: &[u8]) -> Option<(&[u8], Option<u64>)>;
-    /// Visits names and values until `visit` returns false.
-    fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool);
-}
 
 /// The documents of one shard, with a search structure per field.
 ///
@@ -80,18 +61,13 @@ enum FieldIndex {
     Vectors(Vectors),
 }
 
-/// What [`Index::read`] extracts from a hash besides the cells.
-struct Extracted {
-    vectors: Vec<Box<[f32]>>,
-    expires_at: u64,
-}
-
 impl Index {
     /// An index whose backfill has yet to run. `seed` must be secret.
     pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
         let fields = schema.fields.iter().map(|field| match field.kind {
-            Kind::Terms(tokenizer) => FieldIndex::Terms(Terms::new(tokenizer)),
-            Kind::Numeric => FieldIndex::Numbers(Ordered::new()),
+            Kind::Text if !field.has("NOSTEM") => FieldIndex::Terms(Terms::new(schema.language)),
+            Kind::Text | Kind::Tag(_) => FieldIndex::Terms(Terms::new(Language::NONE)),
+            Kind::Numeric | Kind::Geo => FieldIndex::Numbers(Ordered::new()),
             Kind::Vector(options) => FieldIndex::Vectors(Vectors::new(options)),
         });
         Index {
@@ -122,21 +98,23 @@ impl Index {
         let mut cells = std::mem::take(&mut self.scratch);
         let mut units = UPDATE_UNITS * (self.fields.len() + known.map_or(0, |id| self.documents[id].cost()));
         let mut retry_at = None;
-        let read = source.hash(key).and_then(|hash| match self.read(key, &hash, &mut cells) {
-            Ok(extracted) => Some((hash.partition(), extracted)),
+        let read = source::load(source, &self.schema, key).and_then(|stored| match extract::read(&self.schema, key, &stored, &mut cells) {
+            Ok(extracted) => Some(extracted),
             Err(error) => {
-                retry_at = self.schema.fields.iter().filter_map(|field| hash.field(field.identifier.as_bytes())?.1).min();
+                if let Stored::Hash(hash) = stored {
+                    retry_at = self.schema.fields.iter().filter_map(|field| hash.field(field.identifier.as_bytes())?.1).min();
+                }
                 self.failures += 1;
                 self.last_failure = (key.len() <= NAME_BYTES_MAX).then(|| (key.to_vec(), error.message));
                 None
             }
         });
         self.retries.set(key, retry_at);
-        if let Some((partition, Extracted { vectors, expires_at })) = read {
+        if let Some(Extracted { partition, vectors, expires_at, length }) = read {
             units += (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&**vector)).sum::<usize>()) / UNIT_BYTES;
             let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
             self.reindex(id, &cells, vectors, expires_at);
-            self.documents.update(id, &cells, expires_at);
+            self.documents.update(id, &cells, expires_at, length);
             running.iter_mut().for_each(|query| query.note_change(id, known.is_none()));
         } else if let Some(id) = known {
             self.reindex(id, &[], Vec::new(), u64::MAX);
@@ -148,42 +126,23 @@ impl Index {
         units
     }
 
-    /// Validates a hash and encodes its indexed values.
-    fn read(&self, key: &[u8], hash: &impl Hash, cells: &mut Vec<u8>) -> Result<Extracted> {
-        let mut extracted = Extracted { vectors: Vec::new(), expires_at: hash.expires_at().unwrap_or(u64::MAX) };
-        let mut push = |value: Option<&[u8]>| {
-            let bytes = cells.len() + value.map_or(0, <[u8]>::len);
-            at_most(bytes, DOCUMENT_BYTES_MAX, "indexed bytes in one hash").map(|()| push_cell(cells, value))
-        };
-        push(Some(key))?;
-        for field in &self.schema.fields {
-            let Some((value, expires_at)) = hash.field(field.identifier.as_bytes()) else {
-                push(None)?;
-                continue;
-            };
-            extracted.expires_at = extracted.expires_at.min(expires_at.unwrap_or(u64::MAX));
-            let invalid = |why: &str| Error::syntax(format!("field {}: {why}", quoted(&field.identifier)));
-            match &field.kind {
-                Kind::Terms(_) => push(Some(value))?,
-                Kind::Numeric => push(Some(&parse_number(value).ok_or_else(|| invalid("not a number"))?.to_le_bytes()))?,
-                Kind::Vector(options) => {
-                    extracted.vectors.push(options.decode(value).map_err(|error| invalid(&error.message))?);
-                    push(Some(&[]))?;
-                }
-            }
-        }
-        Ok(extracted)
-    }
-
     /// Applies the difference between a document's stored cells and `new` to the search structures.
     fn reindex(&mut self, id: DocId, new: &[u8], vectors: Vec<Box<[f32]>>, expires_at: u64) {
         let (document, mut vectors) = (&self.documents[id], vectors.into_iter());
-        for (field, (old, new)) in self.fields.iter_mut().zip(cells(document.encoded()).zip(cells(new)).skip(1)) {
-            match field {
-                FieldIndex::Vectors(field) => field.replace(id, new.and_then(|_| vectors.next())),
-                _ if old == new => {}
-                FieldIndex::Terms(terms) => terms.replace(id, old.unwrap_or_default(), new.unwrap_or_default()),
-                FieldIndex::Numbers(numbers) => reorder(numbers, id, [old, new].map(|cell| cell.map(number_of).map(ordinal))),
+        let changes = cells(document.encoded()).zip(cells(new)).skip(1);
+        for ((index, field), (old, new)) in self.fields.iter_mut().zip(&self.schema.fields).zip(changes) {
+            let both = [old, new].map(Option::unwrap_or_default);
+            match index {
+                FieldIndex::Vectors(index) => index.replace(id, new.and_then(|_| vectors.next())),
+                _ if old == new || field.has("NOINDEX") => {}
+                FieldIndex::Terms(terms) => {
+                    each_term(field.kind, both[0], |term| terms.remove(id, term));
+                    each_term(field.kind, both[1], |term| terms.insert(id, term));
+                }
+                FieldIndex::Numbers(keys) if field.kind == Kind::Geo => {
+                    reorder(keys, id, both.map(|cell| Point::decode_all(cell).map(Point::key)))
+                }
+                FieldIndex::Numbers(keys) => reorder(keys, id, both.map(|cell| documents::numbers(cell).map(ordinal))),
             }
         }
         if document.expires_at != expires_at {
@@ -312,11 +271,9 @@ impl Index {
     }
 }
 
-fn reorder(ordered: &mut Ordered, id: DocId, [old, new]: [Option<u64>; 2]) {
-    if let Some(old) = old {
-        ordered.remove(&(old, id));
-    }
-    ordered.extend(new.map(|new| (new, id)));
+fn reorder(ordered: &mut Ordered, id: DocId, [old, new]: [impl IntoIterator<Item = u64>; 2]) {
+    old.into_iter().for_each(|old| _ = ordered.remove(&(old, id)));
+    ordered.extend(new.into_iter().map(|new| (new, id)));
 }
 
 /// An integer that sorts like `number`. Both zeros map to the same one.

@@ -1,18 +1,22 @@
 //! The inverted index of a TAG or TEXT field: an ordered dictionary of posting lists.
+//!
+//! Terms are indexed as written. Each is stemmed once, when it enters the dictionary, and a query looks up all terms with its stem.
 
 use super::{DocId, allocation_bytes};
-use crate::text::Tokenizer;
+use crate::text::language::Language;
 use roaring::RoaringBitmap;
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// A term's share of the dictionary's nodes, at the average fill.
 const ENTRY_BYTES: usize = 56;
+const STEM_ENTRY_BYTES: usize = 28;
 
 pub(crate) struct Terms {
-    pub(crate) tokenizer: Tokenizer,
+    language: Language,
     postings: BTreeMap<Box<[u8]>, Posting>,
+    /// `STEM TERM` for each term that differs from its stem.
+    stems: BTreeSet<Box<[u8]>>,
     bytes: usize,
 }
 
@@ -30,13 +34,6 @@ impl Posting {
         }
     }
 
-    pub(crate) fn ids(&self) -> Cow<'_, RoaringBitmap> {
-        match self {
-            Posting::One(id) => Cow::Owned([*id].into()),
-            Posting::Many { ids, .. } => Cow::Borrowed(ids),
-        }
-    }
-
     /// An estimate, because measuring a bitmap visits all its containers.
     fn bytes(&self) -> usize {
         if self.len() == 1 { 0 } else { 128 + 32 * self.len().min(8) + 3 * self.len() }
@@ -44,12 +41,23 @@ impl Posting {
 }
 
 impl Terms {
-    pub(super) fn new(tokenizer: Tokenizer) -> Terms {
-        Terms { tokenizer, postings: BTreeMap::new(), bytes: 0 }
+    pub(super) fn new(language: Language) -> Terms {
+        Terms { language, postings: BTreeMap::new(), stems: BTreeSet::new(), bytes: 0 }
     }
 
     pub(crate) fn get(&self, term: &[u8]) -> Option<&Posting> {
         self.postings.get(term)
+    }
+
+    /// The documents among `ids` that have `term`.
+    pub(crate) fn select(&self, term: &[u8], ids: &RoaringBitmap) -> RoaringBitmap {
+        match self.get(term) {
+            // An intersection reads both sides, which is wasteful for a few IDs.
+            Some(Posting::Many { ids: members, .. }) if ids.len() < 64 => ids.iter().filter(|id| members.contains(*id)).collect(),
+            Some(Posting::Many { ids: members, .. }) => ids & &**members,
+            Some(Posting::One(id)) if ids.contains(*id) => [*id].into(),
+            _ => RoaringBitmap::new(),
+        }
     }
 
     /// The terms from `start` on that begin with `prefix`.
@@ -58,15 +66,25 @@ impl Terms {
         rest.map(|(term, posting)| (&**term, posting)).take_while(move |(term, _)| term.starts_with(prefix))
     }
 
-    pub(super) fn replace(&mut self, id: DocId, old: &[u8], new: &[u8]) {
-        self.tokenizer.each(old, |term| self.remove(id, &term));
-        self.tokenizer.each(new, |term| self.insert(id, &term));
+    /// `stem` and the terms that have it. There are none in a field without stemming.
+    pub(crate) fn with_stem<'a>(&'a self, stem: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        let start = [stem, b" "].concat();
+        let rest = self.stems.range::<[u8], _>((Bound::Included(&*start), Bound::Unbounded));
+        rest.map_while(move |entry| entry.strip_prefix(&*start)).chain((self.language != Language::NONE).then_some(stem))
     }
 
-    fn insert(&mut self, id: DocId, term: &[u8]) {
+    fn stem_entry(&self, term: &[u8]) -> Option<Box<[u8]>> {
+        self.language.stem(term).map(|stem| [&*stem, b" ", term].concat().into())
+    }
+
+    pub(super) fn insert(&mut self, id: DocId, term: &[u8]) {
         let Some(posting) = self.postings.get_mut(term) else {
             self.bytes += ENTRY_BYTES + allocation_bytes(term.len());
             self.postings.insert(term.into(), Posting::One(id));
+            if let Some(entry) = self.stem_entry(term) {
+                self.bytes += STEM_ENTRY_BYTES + allocation_bytes(entry.len());
+                self.stems.insert(entry);
+            }
             return;
         };
         self.bytes -= posting.bytes();
@@ -78,13 +96,17 @@ impl Terms {
         self.bytes += posting.bytes();
     }
 
-    fn remove(&mut self, id: DocId, term: &[u8]) {
+    pub(super) fn remove(&mut self, id: DocId, term: &[u8]) {
         let Some(posting) = self.postings.get_mut(term) else { return };
         self.bytes -= posting.bytes();
         match posting {
             Posting::One(only) if *only == id => {
                 self.bytes -= ENTRY_BYTES + allocation_bytes(term.len());
                 self.postings.remove(term);
+                if let Some(entry) = self.stem_entry(term) {
+                    self.bytes -= STEM_ENTRY_BYTES + allocation_bytes(entry.len());
+                    self.stems.remove(&entry);
+                }
             }
             Posting::One(_) => {}
             Posting::Many { len, ids } => {
@@ -102,6 +124,6 @@ impl Terms {
     }
 
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> {
-        self.postings.into_iter().map(drop)
+        self.postings.into_iter().map(drop).chain(self.stems.into_iter().map(drop))
     }
 }

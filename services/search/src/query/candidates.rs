@@ -4,12 +4,14 @@
 
 use super::filter::{Filter, VectorQuery};
 use super::parser::Query;
+use super::word::{Spelling, Word};
 use crate::Index;
 use crate::index::DocId;
 use crate::index::hnsw::Beam;
 use crate::index::terms::Posting;
-use crate::limits::SLICE_UNITS;
+use crate::limits::{SLICE_UNITS, UNIT_BYTES};
 use roaring::RoaringBitmap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Successive limits on counting a range or prefix. A small one first keeps selective queries from counting broad clauses.
@@ -23,8 +25,18 @@ const VISITS_MAX: usize = 200_000;
 enum Scan {
     All,
     Term(usize, Arc<[u8]>),
-    Prefix { field: usize, prefix: Arc<[u8]>, next: Arc<[u8]> },
-    Range { field: usize, next: (u64, DocId), last: u64 },
+    Key(Vec<u8>),
+    /// The dictionary entries from `next` on that match a word's pattern.
+    Pattern {
+        field: usize,
+        word: Arc<Word>,
+        next: Vec<u8>,
+    },
+    Range {
+        field: usize,
+        next: (u64, DocId),
+        last: u64,
+    },
     Graph(Box<GraphScan>),
 }
 
@@ -44,6 +56,24 @@ struct Access {
     len: usize,
 }
 
+impl Access {
+    fn of(scan: Scan, len: usize) -> Access {
+        Access { scans: vec![scan], len }
+    }
+}
+
+/// The union.
+impl FromIterator<Access> for Access {
+    fn from_iter<I: IntoIterator<Item = Access>>(parts: I) -> Access {
+        let mut union = Access { scans: Vec::new(), len: 0 };
+        for part in parts {
+            union.scans.extend(part.scans);
+            union.len += part.len;
+        }
+        union
+    }
+}
+
 /// Chooses the [`Access`] of a filter.
 struct Planner<'a> {
     index: &'a Index,
@@ -55,32 +85,46 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn access(&mut self, filter: &Filter) -> Access {
         let index = self.index;
-        let all = || Access { scans: vec![Scan::All], len: index.documents.len() };
-        let (scan, len) = match filter {
-            Filter::Term(field, term) => (Scan::Term(*field, term.clone()), index.terms(*field).get(term).map_or(0, Posting::len)),
-            Filter::Prefix(field, prefix) => (
-                Scan::Prefix { field: *field, prefix: prefix.clone(), next: prefix.clone() },
-                self.count(index.terms(*field).with_prefix(prefix, prefix).map(|(_, posting)| posting.len())),
-            ),
-            Filter::Range(field, range) => (
-                Scan::Range { field: *field, next: (*range.start(), 0), last: *range.end() },
-                self.count(index.numbers(*field).range((*range.start(), 0)..=(*range.end(), DocId::MAX)).map(|_| 1)),
-            ),
-            Filter::Within(query, radius) => {
-                return self.graph_or(all(), query, query.ef, Some(radius + (radius.abs() * query.epsilon).max(0.0)));
-            }
-            Filter::And(parts) => return parts.iter().map(|part| self.access(part)).min_by_key(|access| access.len).unwrap_or_else(all),
+        let all = || Access::of(Scan::All, index.documents.len());
+        match filter {
+            Filter::Keys(keys) => keys.iter().map(|key| Access::of(Scan::Key(key.clone()), 1)).collect(),
+            Filter::Tag(field, tag) => self.term(*field, tag.clone()),
+            Filter::Word(word) => self.word(word),
+            Filter::Range(field, range) => self.range(*field, range),
+            Filter::Circle(field, circle) => circle.key_ranges().iter().map(|range| self.range(*field, range)).collect(),
+            Filter::Within(query, radius) => self.graph_or(all(), query, query.ef, Some(radius + (radius.abs() * query.epsilon).max(0.0))),
+            Filter::Weighted(_, inner) => self.access(inner),
+            Filter::And(parts) => parts.iter().map(|part| self.access(part)).min_by_key(|access| access.len).unwrap_or_else(all),
             Filter::Or(parts) => {
-                let mut union = Access { scans: Vec::new(), len: 0 };
-                for access in parts.iter().map(|part| self.access(part)) {
-                    union.scans.extend(access.scans);
-                    union.len += access.len;
-                }
-                return if union.len < index.documents.len() { union } else { all() };
+                let union: Access = parts.iter().map(|part| self.access(part)).collect();
+                if union.len < index.documents.len() { union } else { all() }
             }
-            Filter::All | Filter::Phrase(..) | Filter::Missing(_) | Filter::Not(_) => return all(),
+            Filter::All | Filter::Phrase(..) | Filter::Near(_) | Filter::Missing(_) | Filter::Not(_) | Filter::Optional(_) => all(),
+        }
+    }
+
+    fn term(&self, field: usize, term: Arc<[u8]>) -> Access {
+        let len = self.index.terms(field).get(&term).map_or(0, Posting::len);
+        Access::of(Scan::Term(field, term), len)
+    }
+
+    /// Yields exactly the documents with the word.
+    fn word(&mut self, word: &Arc<Word>) -> Access {
+        let in_field = |&field: &usize| match &word.spelling {
+            Spelling::Exact { .. } => word.matcher(self.index, field).terms.into_iter().map(|term| self.term(field, term.into())).collect(),
+            Spelling::Pattern(pattern) => {
+                // Other patterns than a prefix read the whole dictionary, and are charged for all of it.
+                let prefix = pattern.prefix();
+                let len = self.count(self.index.terms(field).with_prefix(prefix, prefix).map(|(_, posting)| posting.len()));
+                Access::of(Scan::Pattern { field, word: word.clone(), next: prefix.into() }, len)
+            }
         };
-        Access { scans: vec![scan], len }
+        word.fields.iter().map(in_field).collect()
+    }
+
+    fn range(&mut self, field: usize, range: &RangeInclusive<u64>) -> Access {
+        let len = self.count(self.index.numbers(field).range((*range.start(), 0)..=(*range.end(), DocId::MAX)).map(|_| 1));
+        Access::of(Scan::Range { field, next: (*range.start(), 0), last: *range.end() }, len)
     }
 
     /// Adds up `lengths`. If there are too many, guesses a quarter of all documents.
@@ -124,6 +168,11 @@ impl Candidates {
         Candidates { ids: RoaringBitmap::new(), scans: access.scans }
     }
 
+    /// Collects exactly the documents with a word, unless they change meanwhile.
+    pub(super) fn with_word(index: &Index, word: &Arc<Word>) -> Candidates {
+        Candidates { ids: RoaringBitmap::new(), scans: Planner { index, count_limit: 0, budget: 0 }.word(word).scans }
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.scans.is_empty()
     }
@@ -139,12 +188,17 @@ impl Candidates {
                     self.scans.clear();
                 }
                 Scan::Term(field, term) => *units += index.terms(field).get(&term).map_or(1, |posting| self.add(posting)),
-                Scan::Prefix { field, prefix, next } => {
-                    for (term, posting) in index.terms(field).with_prefix(&prefix, &next) {
+                Scan::Key(key) => {
+                    self.ids.extend(index.documents.find(&key));
+                    *units += 2;
+                }
+                Scan::Pattern { field, word, next } => {
+                    let Spelling::Pattern(pattern) = &word.spelling else { unreachable!("the planner checked the spelling") };
+                    for (term, posting) in index.terms(field).with_prefix(pattern.prefix(), &next) {
                         if *units >= SLICE_UNITS {
-                            return self.scans.push(Scan::Prefix { field, prefix: prefix.clone(), next: term.into() });
+                            return self.scans.push(Scan::Pattern { field, word: word.clone(), next: term.into() });
                         }
-                        *units += self.add(posting);
+                        *units += pattern.cost() + term.len() / UNIT_BYTES + if pattern.matches(term) { self.add(posting) } else { 0 };
                     }
                 }
                 Scan::Range { field, next, last } => {

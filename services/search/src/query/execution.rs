@@ -5,20 +5,20 @@
 //! matches throughout is returned exactly once, and every returned row matched the filter as it is returned.
 
 use super::candidates::Candidates;
+use super::corpus::CorpusCount;
 use super::filter::Filter;
-use super::partial::{check_size, push_sort_key};
-use super::plan::{Collector, Input, Order};
-use super::row::{Cell, Row};
+use super::group::Accumulator;
+use super::plan::{Collector, Input};
+use super::reader::Reader;
+use super::row::Row;
 use crate::index::DocId;
-use crate::index::documents::number_of;
-use crate::limits::{SLICE_UNITS, UNIT_BYTES};
-use crate::{Hash, Index, Partial, Partitions, Plan, Source, Verb};
+use crate::limits::SLICE_UNITS;
+use crate::{Index, Partial, Partitions, Plan, Source, Verb};
 use roaring::RoaringBitmap;
-use std::cell::LazyCell;
 use std::sync::Arc;
 use store::Result;
 
-/// The work units of looking up a hash or building a row.
+/// The work units of looking up a key or building a row.
 const ROW_UNITS: usize = 8;
 
 /// Whether the caller may read a key.
@@ -32,13 +32,15 @@ pub struct Execution<T> {
     readable: Option<KeyFilter>,
     /// `None` before the first step.
     candidates: Option<Candidates>,
+    /// Takes the place of `candidates` in the first pass of a ranked query.
+    counting: Option<Box<CorpusCount>>,
     result: Partial,
 }
 
 impl<T> Execution<T> {
     /// A query of the documents in `partitions` that `readable` allows.
     pub fn new(plan: Arc<Plan>, partitions: Partitions, readable: Option<KeyFilter>, context: T) -> Execution<T> {
-        Execution { context, plan, readable, candidates: None, result: Partial { partitions, ..Partial::default() } }
+        Execution { context, plan, readable, candidates: None, counting: None, result: Partial { partitions, ..Partial::default() } }
     }
 
     /// The plan.
@@ -48,7 +50,7 @@ impl<T> Execution<T> {
 
     /// Discards all progress. Required when the index is replaced by a new one.
     pub fn restart(&mut self) {
-        self.candidates = None;
+        (self.candidates, self.counting) = (None, None);
         self.result = Partial { partitions: self.result.partitions, ..Partial::default() };
     }
 
@@ -61,6 +63,7 @@ impl<T> Execution<T> {
     }
 
     pub(crate) fn note_change(&mut self, id: DocId, is_new: bool) {
+        self.counting.iter_mut().filter(|_| is_new).for_each(|counting| counting.forget(id));
         match &mut self.candidates {
             Some(candidates) if !candidates.is_complete() => _ = candidates.ids.insert(id),
             // The key may have been counted under its previous ID.
@@ -82,14 +85,23 @@ impl<T> Execution<T> {
 
     /// Does one slice, and returns whether it was the last. [`Index::catch_up`] must have returned true for the same `source`.
     pub fn step(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
-        let Execution { plan, readable, candidates, result, .. } = self;
+        let Execution { plan, readable, candidates, counting, result, .. } = self;
         let (filter, partitions) = (&plan.query.filter, result.partitions);
-        let candidates = candidates.get_or_insert_with(|| Candidates::new(index, &plan.query));
         let knn_field = plan.query.knn.as_ref().map(|(_, center)| center.field);
         let is_visible = |id: DocId| {
             let document = &index.documents[id];
             partitions.contains(document.partition) && readable.as_ref().is_none_or(|readable| readable(document.key()))
         };
+        if matches!(plan.collector, Collector::Corpus) {
+            let counting = counting.get_or_insert_with(|| Box::new(CorpusCount::new(index, partitions, readable.is_some())));
+            let is_done = counting.step(index, &plan.query.words, is_visible);
+            if is_done {
+                let accumulators = counting.corpus.counts().map(Accumulator::counting).collect();
+                result.insert(Vec::new(), Row { accumulators, ..Row::default() }, 1)?;
+            }
+            return Ok(is_done);
+        }
+        let candidates = candidates.get_or_insert_with(|| Candidates::new(index, &plan.query));
         let (mut units, cost) = (0, 1 + filter.cost(index));
         candidates.collect(index, &mut units, &|id, units| {
             is_visible(id)
@@ -101,7 +113,8 @@ impl<T> Execution<T> {
         if !candidates.is_complete() {
             return Ok(false);
         }
-        let row_cost = row_cost(plan, index, result);
+        let scoring = plan.scoring.as_ref().filter(|_| !matches!(plan.collector, Collector::Top(_, 0)) || !plan.row_steps.is_empty());
+        let (row_cost, cost) = (row_cost(plan, index, result), cost + scoring.map_or(0, |scoring| scoring.cost(&plan.query.words)));
         let (mut batch, mut taken) = (RoaringBitmap::new(), 0);
         for id in &candidates.ids {
             let document = index.documents.get(id);
@@ -116,9 +129,8 @@ impl<T> Execution<T> {
         }
         candidates.ids.remove_smallest(taken);
         let matches = filter.select(index, &batch);
-        let postponed = Reader { plan, index, source }.collect(&matches, result)?;
-        result.total += matches.len() - postponed.len();
-        candidates.ids |= postponed;
+        let scores = scoring.map(|scoring| scoring.score(index, filter, &matches)).unwrap_or_default();
+        candidates.ids |= Reader { plan, index, source, scores }.collect(&matches, result)?;
         Ok(candidates.ids.is_empty())
     }
 }
@@ -127,98 +139,7 @@ impl<T> Execution<T> {
 fn row_cost(plan: &Plan, index: &Index, result: &Partial) -> usize {
     let is_filling = matches!(plan.collector, Collector::Top(_, count) if count - result.rows.len() > SLICE_UNITS / ROW_UNITS);
     let distances = plan.query.vectors.iter().map(|query| index.vectors(query.field).options.cost()).sum::<usize>();
-    distances + if is_filling || plan.verb != Verb::Search { ROW_UNITS } else { 0 }
-}
-
-/// Reads the columns of documents.
-struct Reader<'a, S> {
-    plan: &'a Plan,
-    index: &'a Index,
-    source: &'a S,
-}
-
-impl<S: Source> Reader<'_, S> {
-    /// Adds matches to the result. Returns those left for the next slice because the others were large.
-    fn collect(&self, matches: &RoaringBitmap, result: &mut Partial) -> Result<RoaringBitmap> {
-        const SLICE_BYTES: usize = 4 * SLICE_UNITS * UNIT_BYTES;
-        let (mut key, mut bytes, mut best, mut rest) = (Vec::new(), 0, Vec::new(), matches.iter());
-        while bytes < SLICE_BYTES
-            && let Some(id) = rest.next()
-        {
-            match &self.plan.collector {
-                Collector::Top(_, 0) => return Ok(RoaringBitmap::new()),
-                Collector::Top(order, count) => {
-                    self.sort_key(id, order, &mut key)?;
-                    best.extend(result.admits(&key, *count).then(|| (key.clone(), id)));
-                }
-                Collector::Groups(by) => {
-                    let hash = LazyCell::new(|| self.source.hash(self.index.documents[id].key()));
-                    result.accumulate(by, |column| self.cell(id, column, || hash.as_ref()), &mut key)?;
-                }
-            }
-            bytes += key.len();
-        }
-        let mut postponed: RoaringBitmap = rest.collect();
-        if let Collector::Top(_, count) = self.plan.collector {
-            // Best first, so that no row is read only to be displaced by another of this batch.
-            best.sort_unstable();
-            bytes = 0;
-            for (key, id) in best {
-                if !result.admits(&key, count) {
-                    break;
-                } else if bytes >= SLICE_BYTES {
-                    postponed.insert(id);
-                } else {
-                    let row = self.row(id)?;
-                    bytes += row.bytes();
-                    result.insert(key, row, count)?;
-                }
-            }
-        }
-        Ok(postponed)
-    }
-
-    fn sort_key(&self, id: DocId, order: &Order, sort_key: &mut Vec<u8>) -> Result<()> {
-        let key = self.index.documents[id].key();
-        let hash = LazyCell::new(|| self.source.hash(key));
-        sort_key.clear();
-        push_sort_key(order, |column| self.cell(id, column, || hash.as_ref()), sort_key)?;
-        sort_key.extend_from_slice(key);
-        Ok(())
-    }
-
-    fn row(&self, id: DocId) -> Result<Row> {
-        let key = self.index.documents[id].key();
-        let hash = LazyCell::new(|| self.source.hash(key));
-        let (mut row, mut bytes) = (Row { key: key.to_vec(), ..Row::default() }, 0);
-        for column in 0..self.plan.inputs.len() {
-            let cell = self.cell(id, column, || hash.as_ref());
-            bytes += cell.bytes();
-            check_size(bytes)?;
-            row.cells.push(cell.map(Vec::from));
-        }
-        if self.plan.loads_all
-            && let Some(hash) = &*hash
-        {
-            hash.each(&mut |name, value| {
-                bytes += Row::field_bytes(name, value);
-                let fits = check_size(bytes).is_ok();
-                row.content.extend(fits.then(|| (name.to_vec(), value.to_vec())));
-                fits
-            });
-        }
-        check_size(bytes).map(|()| row)
-    }
-
-    fn cell<'a, H: Hash + 'a>(&'a self, id: DocId, column: usize, hash: impl FnOnce() -> Option<&'a H>) -> Cell<&'a [u8]> {
-        let document = &self.index.documents[id];
-        let cell = match &self.plan.inputs[column] {
-            Input::Key => Some(Cell::Bytes(document.key())),
-            Input::Text(field) => document.value(*field).map(Cell::Bytes),
-            Input::Number(field) => document.value(*field).map(number_of).map(Cell::Number),
-            Input::Distance(query) => query.distance(self.index, id).map(Cell::Distance),
-            Input::Stored(name) => hash().and_then(|hash| hash.field(name.as_bytes())).map(|(value, _)| Cell::Bytes(value)),
-        };
-        cell.unwrap_or(Cell::Missing)
-    }
+    let is_stored = |(column, _): &(usize, bool)| matches!(plan.inputs[*column], Input::Field(_) | Input::Folded(_));
+    let sorts_by_stored = matches!(&plan.collector, Collector::Top(order, _) if order.iter().any(is_stored));
+    distances + if is_filling || sorts_by_stored || plan.verb != Verb::Search { ROW_UNITS } else { 0 }
 }

@@ -1,26 +1,37 @@
 //! The syntax tree of a query string, and its evaluation on a batch of documents.
 
+use super::word::{Proximity, Word};
 use crate::Index;
-use crate::index::documents::number_of;
+use crate::geo::{Circle, Point};
+use crate::index::documents::numbers;
 use crate::index::{DocId, ordinal};
+use memchr::memmem::Finder;
 use roaring::RoaringBitmap;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A predicate on documents. A leading `usize` is a field's position in the schema.
-#[derive(Debug)]
+/// A predicate on documents. A leading `usize` is a field's position in the schema. One of a field's values has to match.
+#[derive(Clone, Debug)]
 pub(crate) enum Filter {
     All,
-    Term(usize, Arc<[u8]>),
-    Prefix(usize, Arc<[u8]>),
-    /// Consecutive words, in the form of [`crate::text::Tokenizer::joined`].
-    Phrase(usize, Arc<str>),
+    Keys(Arc<BTreeSet<Vec<u8>>>),
+    Tag(usize, Arc<[u8]>),
+    Word(Arc<Word>),
+    /// A substring of the analyzed form of one of these fields.
+    Phrase(Arc<[usize]>, Arc<[u8]>),
+    Near(Arc<Proximity>),
     /// A non-empty range of [`ordinal`]s.
     Range(usize, RangeInclusive<u64>),
+    Circle(usize, Circle),
     Missing(usize),
     /// Vectors within a radius.
     Within(Arc<VectorQuery>, f32),
     Not(Box<Filter>),
+    /// Matches everything, and adds to the score of what the clause matches.
+    Optional(Box<Filter>),
+    /// Multiplies the score of a clause.
+    Weighted(f64, Box<Filter>),
     And(Vec<Filter>),
     Or(Vec<Filter>),
 }
@@ -43,24 +54,36 @@ impl VectorQuery {
 }
 
 impl Filter {
+    pub(crate) const NONE: Filter = Filter::Or(Vec::new());
+
+    /// The words of a clause that is a word in TEXT fields, or a union of such.
+    pub(crate) fn alternative_words(&self) -> Option<Vec<Arc<Word>>> {
+        match self {
+            Filter::Word(word) if !word.is_tag => Some(vec![word.clone()]),
+            Filter::Weighted(_, inner) => inner.alternative_words(),
+            Filter::Or(parts) => parts.iter().map(Filter::alternative_words).collect::<Option<Vec<_>>>().map(|words| words.concat()),
+            _ => None,
+        }
+    }
+
     /// The matching documents among `ids`, which must all exist.
     pub(crate) fn select(&self, index: &Index, ids: &RoaringBitmap) -> RoaringBitmap {
         let by_id = |matches: &dyn Fn(DocId) -> bool| ids.iter().filter(|id| matches(*id)).collect();
         let by_value = |field: &usize, matches: &dyn Fn(&[u8]) -> bool| by_id(&|id| index.documents[id].value(*field).is_some_and(matches));
         match self {
-            Filter::All => ids.clone(),
-            Filter::Term(field, term) => index.terms(*field).get(term).map_or_else(RoaringBitmap::new, |posting| {
-                let members = posting.ids();
-                // An intersection reads both sides, which is wasteful for a few IDs.
-                if ids.len() < 64 { by_id(&|id| members.contains(id)) } else { ids & &*members }
-            }),
-            Filter::Prefix(field, prefix) => by_value(field, &|value| {
-                let mut is_found = false;
-                index.terms(*field).tokenizer.each(value, |term| is_found |= term.starts_with(prefix));
-                is_found
-            }),
-            Filter::Phrase(field, phrase) => by_value(field, &|value| index.terms(*field).tokenizer.joined(value).contains(&**phrase)),
-            Filter::Range(field, range) => by_value(field, &|value| range.contains(&ordinal(number_of(value)))),
+            _ if ids.is_empty() => RoaringBitmap::new(),
+            Filter::All | Filter::Optional(_) => ids.clone(),
+            Filter::Keys(keys) => by_id(&|id| keys.contains(index.documents[id].key())),
+            Filter::Tag(field, tag) => index.terms(*field).select(tag, ids),
+            Filter::Word(word) => word.select(index, ids),
+            Filter::Phrase(fields, phrase) => {
+                let finder = Finder::new(phrase);
+                by_id(&|id| fields.iter().filter_map(|field| index.documents[id].value(*field)).any(|text| finder.find(text).is_some()))
+            }
+            Filter::Near(proximity) => proximity.select(index, ids),
+            Filter::Range(field, range) => by_value(field, &|cell| numbers(cell).any(|number| range.contains(&ordinal(number)))),
+            Filter::Circle(field, circle) => by_value(field, &|cell| Point::decode_all(cell).any(|point| circle.contains(point))),
+            Filter::Weighted(_, inner) => inner.select(index, ids),
             Filter::Missing(field) => by_id(&|id| index.documents[id].value(*field).is_none()),
             Filter::Within(query, radius) => by_id(&|id| query.distance(index, id).is_some_and(|distance| distance <= *radius)),
             Filter::Not(inner) => ids - inner.select(index, ids),
@@ -72,11 +95,13 @@ impl Filter {
     /// The work units of testing a small document.
     pub(crate) fn cost(&self, index: &Index) -> usize {
         match self {
-            Filter::All | Filter::Term(..) => 0,
-            Filter::Range(..) | Filter::Missing(_) => 1,
-            Filter::Prefix(..) | Filter::Phrase(..) => 3,
+            Filter::All | Filter::Tag(..) => 0,
+            Filter::Keys(_) | Filter::Range(..) | Filter::Missing(_) | Filter::Phrase(..) => 1,
+            Filter::Circle(..) => 2,
+            Filter::Word(word) => word.cost(),
+            Filter::Near(proximity) => proximity.cost(),
             Filter::Within(query, _) => index.vectors(query.field).options.cost(),
-            Filter::Not(inner) => inner.cost(index),
+            Filter::Not(inner) | Filter::Optional(inner) | Filter::Weighted(_, inner) => inner.cost(index),
             Filter::And(parts) | Filter::Or(parts) => parts.len() / 16 + parts.iter().map(|part| part.cost(index)).sum::<usize>(),
         }
     }

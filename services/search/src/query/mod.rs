@@ -1,9 +1,28 @@
-//! Queries: `plan` and `parser` read a request, `candidates`, `filter` and `execution` run it on a shard, and `partial` merges.
+//! Queries, in the order of their stages.
+//!
+//! | Stage | Modules |
+//! | --- | --- |
+//! | Parse a request into a plan | `options`, `lexer`, `parser`, `expression`, `plan` |
+//! | Count the terms of a ranked query on every shard | `corpus` |
+//! | Find the matches on a shard | `execution`, `candidates`, `filter`, `word` |
+//! | Read their rows | `reader`, `score`, `markup`, `functions`, `group`, `row` |
+//! | Merge, and run the remaining steps | `partial`, `output` |
 
 mod candidates;
+mod corpus;
 pub(crate) mod execution;
+mod expression;
 mod filter;
+mod functions;
+mod group;
+mod lexer;
+mod markup;
+mod options;
+pub(crate) mod output;
 mod parser;
 pub(crate) mod partial;
 pub(crate) mod plan;
-mod row;
+mod reader;
+pub(crate) mod row;
+mod score;
+mod word;

@@ -1,183 +1,334 @@
-//! Parses query strings. A parameter is always a value, never syntax.
+//! Parses query strings.
 //!
 //! ```text
 //! query  = union ["=>[KNN" k "@"field vector options "]" [attributes]]
 //! union  = clause+ ("|" clause+)*
-//! clause = "-" clause | "(" union ")" | "*" | "ismissing(@"field")" | "@"field condition | word["*"] | '"'phrase'"'
+//! clause = ("-" clause | "~" clause | "(" union ")" | "*" | "ismissing(@"field")" | "@"field condition | words) [attributes]
+//! words  = ["*"] word ["*"] | '"'phrase'"' | "%"word"%" | "w'"pattern"'"
 //! ```
+//!
+//! In dialect 1, a run of plain words is one clause, and `|` binds more tightly than a space. A clause of nothing but stop words parses
+//! to `None` and is left out.
 
 use super::filter::{Filter, VectorQuery};
+use super::lexer::{DELIMITERS, Lexer, Params};
+use super::word::{Proximity, Spelling, Word};
 use crate::Schema;
-use crate::args::{self, at_most, quoted, refuse, unsupported};
+use crate::args::{self, at_most, refuse};
+use crate::geo::Circle;
 use crate::index::ordinal;
-use crate::limits::{CLAUSES_MAX, DEPTH_MAX, QUERY_BYTES_MAX, ROWS_MAX, SCANNING_CLAUSES_MAX};
+use crate::limits::{CLAUSES_MAX, DEPTH_MAX, ROWS_MAX, SCANNING_CLAUSES_MAX};
 use crate::schema::Kind;
-use crate::text::Tokenizer;
+use crate::text::language::Language;
+use crate::text::pattern::Pattern;
+use crate::text::{self, EMPTY_TEXT, TagOptions, fold_case};
 use crate::vector::EF_RUNTIME_MAX;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use store::{Args, Error, Result};
+use store::{Args, Error, FeatureLevel, Result};
 
-/// The bytes that end an unquoted word.
-const DELIMITERS: &[u8] = b" \t\r\n\x0c()[]{}|@:;,*\"~%=<>!";
-
-pub(super) type Params<'a> = BTreeMap<&'a [u8], &'a [u8]>;
-
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Query {
     pub(super) filter: Filter,
     /// The number of nearest neighbors, and their center.
     pub(super) knn: Option<(usize, Arc<VectorQuery>)>,
     pub(super) vectors: Vec<Arc<VectorQuery>>,
+    /// The words that add to a score, by [`Word::slot`].
+    pub(super) words: Vec<Arc<Word>>,
+    /// Syntax that the release of level 3 refuses.
+    pub(super) level_4_feature: Option<&'static str>,
 }
 
-struct Parser<'a> {
-    schema: &'a Schema,
-    params: &'a Params<'a>,
-    text: &'a [u8],
-    at: usize,
-    vectors: Vec<Arc<VectorQuery>>,
-    expanded_bytes: usize,
+/// The options that change how a query string is read.
+#[derive(Default)]
+pub(super) struct Syntax {
+    pub(super) is_dialect_1: bool,
+    pub(super) is_verbatim: bool,
+    pub(super) keeps_stop_words: bool,
+    pub(super) language: Option<Language>,
+    /// `INFIELDS`
+    pub(super) fields: Option<Vec<usize>>,
+    pub(super) slop: Option<usize>,
+    pub(super) is_in_order: bool,
+}
+
+struct Parser<'a, 'p> {
+    schema: &'p Schema,
+    syntax: &'p Syntax,
+    lexer: Lexer<'a, 'p>,
+    query: Query,
+    /// How many negations enclose the current clause.
+    negations: usize,
     clauses: usize,
     scanning_clauses: usize,
 }
 
-pub(super) fn parse(schema: &Schema, text: &[u8], params: &Params<'_>) -> Result<Query> {
-    at_most(text.len(), QUERY_BYTES_MAX, "bytes in a query")?;
-    let mut parser =
-        Parser { schema, params, text, at: 0, vectors: Vec::new(), expanded_bytes: text.len(), clauses: 0, scanning_clauses: 0 };
-    let text_fields: Vec<usize> = (0..schema.fields.len()).filter(|at| schema.fields[*at].kind == Kind::Terms(Tokenizer::Words)).collect();
-    let filter = parser.union(&text_fields, 0)?;
-    let knn = if parser.eat("=>") { Some(parser.knn()?) } else { None };
-    if parser.peek().is_some() {
-        return Err(parser.expected("the end of the query"));
-    }
-    Ok(Query { filter, knn, vectors: parser.vectors })
-}
+impl Query {
+    pub(super) const ALL: Query = Query { filter: Filter::All, knn: None, vectors: Vec::new(), words: Vec::new(), level_4_feature: None };
 
-/// The position of a field, which must have the type `kind` if one is given.
-pub(super) fn field_position(schema: &Schema, name: &[u8], kind: Option<&str>) -> Result<usize> {
-    let position = schema.position(name).ok_or_else(|| Error::syntax(format!("unknown field {}", quoted(name))))?;
-    match (schema.fields[position].kind.name(), kind) {
-        (actual, Some(kind)) if actual != kind => Err(Error::syntax(format!("field {} is {actual}, not {kind}", quoted(name)))),
-        _ => Ok(position),
+    pub(super) fn parse<'a>(schema: &Schema, syntax: &Syntax, text: &'a [u8], params: &mut Params<'a>) -> Result<Query> {
+        let lexer = Lexer::new(text, params)?;
+        let mut parser = Parser { schema, syntax, lexer, query: Query::ALL, negations: 0, clauses: 0, scanning_clauses: 0 };
+        let scope = parser.searchable((0..schema.fields.len()).filter(|at| schema.fields[*at].kind == Kind::Text));
+        let filter = parser.group(&scope, 0)?.unwrap_or(Filter::NONE);
+        let filter = parser.with_proximity(filter, syntax.slop, syntax.is_in_order)?;
+        let knn = if parser.lexer.eat("=>") { Some(parser.knn()?) } else { None };
+        if parser.lexer.peek().is_some() {
+            return Err(parser.lexer.expected("the end of the query"));
+        }
+        Ok(Query { filter, knn, ..parser.query })
     }
 }
 
 /// A numeric range. Each end is a number and whether it is excluded.
 pub(super) fn range(field: usize, low: (f64, bool), high: (f64, bool)) -> Filter {
     let range = ordinal(low.0) + u64::from(low.1)..=ordinal(high.0) - u64::from(high.1);
-    if range.is_empty() { Filter::Or(Vec::new()) } else { Filter::Range(field, range) }
+    if range.is_empty() { Filter::NONE } else { Filter::Range(field, range) }
 }
 
-fn combine(mut parts: Vec<Filter>, operator: fn(Vec<Filter>) -> Filter) -> Filter {
-    if parts.len() == 1 { parts.remove(0) } else { operator(parts) }
+fn combine(mut parts: Vec<Filter>, operator: fn(Vec<Filter>) -> Filter) -> Option<Filter> {
+    if parts.len() <= 1 { parts.pop() } else { Some(operator(parts)) }
 }
 
-impl Parser<'_> {
-    /// `scope` holds the TEXT fields that bare words are matched against.
-    fn union(&mut self, scope: &[usize], depth: usize) -> Result<Filter> {
-        let mut alternatives = Vec::new();
-        while alternatives.is_empty() || self.eat("|") {
-            let mut parts = vec![self.clause(scope, depth)?];
-            while !matches!(self.peek(), None | Some(b'|' | b')' | b'=')) {
-                parts.push(self.clause(scope, depth)?);
-            }
-            alternatives.push(combine(parts, Filter::And));
+type Clause = Result<Option<Filter>>;
+
+impl Parser<'_, '_> {
+    /// Parses up to a closing parenthesis or the end. `scope` holds the TEXT fields that bare words are matched against.
+    fn group(&mut self, scope: &[usize], depth: usize) -> Clause {
+        if self.syntax.is_dialect_1 {
+            self.intersection(|parser| parser.union(|parser| parser.word_run(scope, depth)))
+        } else {
+            self.union(|parser| parser.intersection(|parser| parser.clause(scope, depth)))
         }
-        if self.eat_all(&["=>", "{", "$"]) {
-            return Err(unsupported(format_args!("query attribute {}", quoted(self.literal(DELIMITERS)))));
+    }
+
+    fn union(&mut self, alternative: impl Fn(&mut Self) -> Clause) -> Clause {
+        let mut alternatives = Vec::from_iter(alternative(self)?);
+        while self.lexer.eat("|") {
+            alternatives.extend(alternative(self)?);
         }
         Ok(combine(alternatives, Filter::Or))
     }
 
-    fn clause(&mut self, scope: &[usize], depth: usize) -> Result<Filter> {
+    fn intersection(&mut self, part: impl Fn(&mut Self) -> Clause) -> Clause {
+        let mut parts = Vec::from_iter(part(self)?);
+        loop {
+            while self.lexer.one_of(&[",", "!"]).is_some() {
+                self.uses("punctuation between words");
+            }
+            if matches!(self.lexer.peek(), None | Some(b'|' | b')' | b'=')) {
+                return Ok(combine(parts, Filter::And));
+            }
+            parts.extend(part(self)?);
+        }
+    }
+
+    /// In dialect 1, consecutive plain words. Otherwise one clause.
+    fn word_run(&mut self, scope: &[usize], depth: usize) -> Clause {
+        let is_plain = |lexer: &mut Lexer<'_, '_>| lexer.peek().is_some_and(|next| next != b'-' && !DELIMITERS.contains(&next));
+        let is_run = self.syntax.is_dialect_1 && is_plain(&mut self.lexer);
+        let mut parts = Vec::from_iter(self.clause(scope, depth)?);
+        while is_run && is_plain(&mut self.lexer) {
+            parts.extend(self.clause(scope, depth)?);
+        }
+        Ok(combine(parts, Filter::And))
+    }
+
+    fn clause(&mut self, scope: &[usize], depth: usize) -> Clause {
         at_most(depth, DEPTH_MAX, "levels of nesting in a query")?;
         self.count(1, false)?;
-        if self.eat("-") {
-            Ok(Filter::Not(Box::new(self.clause(scope, depth + 1)?)))
-        } else if self.eat("(") {
-            let inner = self.union(scope, depth + 1)?;
-            self.expect(")").map(|()| inner)
-        } else if self.eat_all(&["ismissing(", "@"]) {
+        let filter = if self.lexer.eat("-") {
+            self.negations += 1;
+            let inner = self.word_run(scope, depth + 1)?;
+            self.negations -= 1;
+            inner.map(|inner| Filter::Not(Box::new(inner)))
+        } else if self.lexer.eat("~") {
+            self.uses("an optional clause");
+            self.word_run(scope, depth + 1)?.map(|inner| Filter::Optional(Box::new(inner)))
+        } else if self.lexer.eat("(") {
+            let inner = self.group(scope, depth + 1)?;
+            self.lexer.expect(")").map(|()| inner)?
+        } else if self.lexer.eat_all(&["ismissing(", "@"]) {
             let field = self.field(None)?;
-            self.expect(")").map(|()| Filter::Missing(field))
-        } else if self.eat("@") {
-            self.condition(depth)
-        } else if self.star()? {
-            Ok(Filter::All)
+            self.lexer.expect(")").map(|()| Some(Filter::Missing(field)))?
+        } else if self.lexer.eat("@") {
+            self.condition(depth)?
+        } else if !self.has_leading_star() && self.lexer.eat("*") {
+            Some(Filter::All)
         } else {
-            self.words(scope)
-        }
+            self.words(scope)?
+        };
+        if self.lexer.eat_all(&["=>", "{"]) { self.attributes(filter) } else { Ok(filter) }
     }
 
-    fn condition(&mut self, depth: usize) -> Result<Filter> {
-        let field = self.field(None)?;
-        match self.schema.fields[field].kind {
-            Kind::Numeric => self.numeric(field),
-            Kind::Vector(_) => self.vector_range(field),
-            Kind::Terms(Tokenizer::Words) => {
-                let mut scope = vec![field];
-                while self.eat("|") {
-                    let other = self.field(Some("TEXT"))?;
-                    scope.retain(|field| *field != other);
-                    scope.push(other);
-                }
-                self.expect(":")?;
-                self.clause(&scope, depth + 1)
+    /// Parses `$name: value; ...}`.
+    fn attributes(&mut self, filter: Option<Filter>) -> Clause {
+        self.uses("a query attribute");
+        let (mut weight, mut slop, mut is_in_order) = (None, None, false);
+        while !self.lexer.eat("}") {
+            self.lexer.expect("$")?;
+            let [name, value] = self.option()?;
+            let pair = [&*name, &*value];
+            let args = &mut Args::new(&pair);
+            match args.one_of(&["WEIGHT", "SLOP", "INORDER"]) {
+                Some("WEIGHT") => weight = Some(args::number(args, "$weight")?),
+                Some("SLOP") => slop = usize::try_from(args.integer("$slop")?).ok(),
+                Some(_) => is_in_order = !args.keyword("false") && (args.keyword("true") || refuse(args, "$inorder")?),
+                None => return refuse(args, "query attribute"),
             }
-            Kind::Terms(tokenizer) => self.tags(field, tokenizer),
+            self.lexer.eat(";");
         }
+        let Some(filter) = filter else { return Ok(None) };
+        let filter = self.with_proximity(filter, slop, is_in_order)?;
+        Ok(Some(match weight {
+            Some(weight) => Filter::Weighted(weight, Box::new(filter)),
+            None => filter,
+        }))
     }
 
-    fn words(&mut self, scope: &[usize]) -> Result<Filter> {
-        match self.peek() {
-            Some(b'%') => return Err(unsupported("fuzzy matching (%)")),
-            Some(b'~') => return Err(unsupported("an optional clause (~)")),
-            _ => {}
+    /// Restricts the distance and order of the words in an intersection.
+    fn with_proximity(&mut self, mut filter: Filter, slop: Option<usize>, is_in_order: bool) -> Result<Filter> {
+        if let Filter::And(parts) = &mut filter
+            && (slop.is_some() || is_in_order)
+        {
+            let positions: Vec<Vec<Arc<Word>>> = parts.iter().filter_map(Filter::alternative_words).collect();
+            if positions.len() > 1 {
+                positions.iter().flatten().try_for_each(|_| self.count(0, true))?;
+                parts.push(Filter::Near(Arc::new(Proximity { positions, slop: slop.unwrap_or(usize::MAX), is_in_order })));
+            }
         }
-        let phrase = Tokenizer::Words.joined(&self.value("a word", DELIMITERS)?);
-        if scope.is_empty() {
+        Ok(filter)
+    }
+
+    fn condition(&mut self, depth: usize) -> Clause {
+        let field = self.field(None)?;
+        let filter = match self.schema.fields[field].kind {
+            Kind::Numeric => self.numeric(field)?,
+            Kind::Geo => self.circle(field)?,
+            Kind::Vector(_) => self.vector_range(field)?,
+            Kind::Tag(options) => self.tags(field, options)?,
+            Kind::Text => {
+                let mut fields = vec![field];
+                while self.lexer.eat("|") {
+                    let other = self.field(Some("TEXT"))?;
+                    fields.retain(|field| *field != other);
+                    fields.push(other);
+                }
+                self.lexer.expect(":")?;
+                let scope = self.searchable(fields);
+                let operand = |parser: &mut Self| parser.word_run(&scope, depth + 1);
+                return if self.syntax.is_dialect_1 { self.union(operand) } else { operand(self) };
+            }
+        };
+        Ok(Some(if self.schema.fields[field].has("NOINDEX") { Filter::NONE } else { filter }))
+    }
+
+    fn searchable(&self, fields: impl IntoIterator<Item = usize>) -> Vec<usize> {
+        let is_allowed = |field: &usize| self.syntax.fields.as_ref().is_none_or(|allowed| allowed.contains(field));
+        fields.into_iter().filter(|field| is_allowed(field) && !self.schema.fields[*field].has("NOINDEX")).collect()
+    }
+
+    fn words(&mut self, scope: &[usize]) -> Clause {
+        if let Some(pattern) = self.fuzzy()?.map_or_else(|| self.wildcard(true), |pattern| Ok(Some(pattern)))? {
+            self.count(scope.len(), true)?;
+            return Ok(Some(self.word(scope, Spelling::Pattern(pattern))));
+        }
+        let is_open_before = self.eat_leading_star();
+        let first = self.lexer.peek();
+        let (is_quoted, is_parameter) = (matches!(first, Some(b'"' | b'\'')), first == Some(b'$'));
+        let value = self.lexer.value("a word", DELIMITERS)?;
+        if !self.schema.fields.iter().any(|field| field.kind == Kind::Text) {
             return Err(Error::syntax("the index has no TEXT field; write @field:{tag} or @field:[min max]"));
         }
-        let terms: Vec<Arc<[u8]>> = phrase.split_whitespace().take(CLAUSES_MAX + 1).map(|term| term.as_bytes().into()).collect();
-        let is_prefix = self.star()?;
-        self.count(terms.len() * scope.len(), is_prefix || terms.len() > 1)?;
-        let phrase: Arc<str> = if is_prefix { phrase.trim_end() } else { &phrase }.into();
-        let Some((last, leading)) = terms.split_last() else { return Ok(Filter::Or(Vec::new())) };
-        let in_field = |&field: &usize| {
-            let mut parts: Vec<Filter> = leading.iter().map(|term| Filter::Term(field, term.clone())).collect();
-            parts.push(if is_prefix { Filter::Prefix(field, last.clone()) } else { Filter::Term(field, last.clone()) });
-            parts.extend((!leading.is_empty()).then(|| Filter::Phrase(field, phrase.clone())));
-            combine(parts, Filter::And)
-        };
-        Ok(combine(scope.iter().map(in_field).collect(), Filter::Or))
+        let is_open_after = self.eat_trailing_star()?;
+        let is_open = is_open_before || is_open_after;
+        let mut analyzed = Vec::new();
+        self.schema.analyzer.analyze(&value, true, &mut analyzed);
+        let all: Vec<&[u8]> = text::terms(&analyzed).take(CLAUSES_MAX + 1).collect();
+        self.count(all.len() * scope.len(), is_open || all.len() > 1)?;
+        let ends = |at: usize| (is_open_before && at == 0, is_open_after && at + 1 == all.len());
+        let is_kept =
+            |at: &usize| self.syntax.keeps_stop_words || ends(*at) != (false, false) || !self.schema.analyzer.is_stop_word(all[*at]);
+        let kept: Vec<usize> = (0..all.len()).filter(is_kept).collect();
+        if value.is_empty() && !is_open {
+            return Ok(Some(self.word(scope, Spelling::Exact { term: EMPTY_TEXT.into(), stem: None })));
+        } else if kept.is_empty() {
+            // Leaving out a parameter would let its value widen the query.
+            return Ok((is_quoted || is_parameter || self.schema.rules == FeatureLevel::V3).then_some(Filter::NONE));
+        }
+        let language = self.syntax.language.unwrap_or(self.schema.language);
+        let is_stemmed = kept.len() == 1 && !is_quoted && !self.syntax.is_verbatim && language != Language::NONE;
+        let spellings = kept.iter().map(|&at| match (ends(at), all[at].to_vec()) {
+            ((false, false), term) => {
+                Spelling::Exact { stem: is_stemmed.then(|| language.stem(&term).unwrap_or_else(|| term.clone())), term }
+            }
+            ((before, after), term) => Spelling::Pattern(Pattern::affix(term, before, after)),
+        });
+        let mut parts: Vec<Filter> = spellings.map(|spelling| self.word(scope, spelling)).collect();
+        if parts.len() > 1 {
+            let edge = |is_open: bool| if is_open { &b""[..] } else { b" " };
+            let terms = Vec::from_iter(kept.iter().map(|at| all[*at])).join(&b' ');
+            parts.push(Filter::Phrase(scope.into(), [edge(is_open_before), &terms, edge(is_open_after)].concat().into()));
+        }
+        Ok(combine(parts, Filter::And))
     }
 
-    fn tags(&mut self, field: usize, tokenizer: Tokenizer) -> Result<Filter> {
-        if !self.eat_all(&[":", "{"]) {
-            return Err(self.expected("':{tag}' after a TAG field"));
+    fn word(&mut self, fields: &[usize], spelling: Spelling) -> Filter {
+        let slot = (self.negations == 0).then_some(self.query.words.len());
+        let word = Arc::new(Word { fields: fields.to_vec(), spelling, is_tag: false, slot });
+        self.query.words.extend(slot.map(|_| word.clone()));
+        Filter::Word(word)
+    }
+
+    fn fuzzy(&mut self) -> Result<Option<Pattern>> {
+        let Some(marks) = self.lexer.one_of(&["%%%", "%%", "%"]) else { return Ok(None) };
+        self.uses("fuzzy matching");
+        let word = self.lexer.value("a word", DELIMITERS)?;
+        self.lexer.expect(marks)?;
+        Pattern::fuzzy(&fold_case(&word), marks.len()).map(Some)
+    }
+
+    fn wildcard(&mut self, folds_case: bool) -> Result<Option<Pattern>> {
+        let Some(text) = self.lexer.wildcard()? else { return Ok(None) };
+        self.uses("wildcard matching");
+        Pattern::wildcard(&if folds_case { fold_case(&text) } else { text.as_slice().into() }).map(Some)
+    }
+
+    fn tags(&mut self, field: usize, options: TagOptions) -> Result<Filter> {
+        if !self.lexer.eat_all(&[":", "{"]) {
+            return Err(self.lexer.expected("':{tag}' after a TAG field"));
         }
-        let mut alternatives = Vec::new();
-        while alternatives.is_empty() || self.eat("|") {
-            let tag = if self.peek() == Some(b'*') { Vec::new() } else { self.value("a tag", b"|{}*")? };
-            let is_prefix = self.star()?;
-            self.count(1, is_prefix)?;
-            let tag = tokenizer.normalize(if is_prefix { tag.trim_ascii_start() } else { tag.trim_ascii() }).into();
-            alternatives.push(if is_prefix { Filter::Prefix(field, tag) } else { Filter::Term(field, tag) });
-        }
-        self.expect("}").map(|()| combine(alternatives, Filter::Or))
+        let alternatives = self.union(|parser| parser.tag(field, options).map(Some))?;
+        self.lexer.expect("}").map(|()| alternatives.unwrap_or(Filter::NONE))
+    }
+
+    fn tag(&mut self, field: usize, options: TagOptions) -> Result<Filter> {
+        let pattern = match self.wildcard(!options.is_case_sensitive)? {
+            Some(pattern) => pattern,
+            None => {
+                let is_open_before = self.eat_leading_star();
+                let tag = if self.lexer.peek() == Some(b'*') { Vec::new() } else { self.lexer.value("a tag", b"|{}*")? };
+                let is_open_after = self.eat_trailing_star()?;
+                let tag = if is_open_before { &tag } else { tag.trim_ascii_start() };
+                let tag = options.normalize(if is_open_after { tag } else { tag.trim_ascii_end() });
+                if !is_open_before && !is_open_after {
+                    return self.count(1, false).map(|()| Filter::Tag(field, tag.into()));
+                }
+                Pattern::affix(tag.into(), is_open_before, is_open_after)
+            }
+        };
+        self.count(1, true)?;
+        Ok(Filter::Word(Arc::new(Word { fields: vec![field], spelling: Spelling::Pattern(pattern), is_tag: true, slot: None })))
     }
 
     fn numeric(&mut self, field: usize) -> Result<Filter> {
-        if self.eat_all(&[":", "["]) {
+        if self.lexer.eat_all(&[":", "["]) {
             let low = self.bound()?;
-            self.eat(",");
-            let high = if self.peek() == Some(b']') { low } else { self.bound()? };
-            return self.expect("]").map(|()| range(field, low, high));
+            self.lexer.eat(",");
+            let high = if self.lexer.peek() == Some(b']') { low } else { self.bound()? };
+            return self.lexer.expect("]").map(|()| range(field, low, high));
         }
-        let operator = ["==", "!=", ">=", "<=", ">", "<"].into_iter().find(|operator| self.eat(operator));
-        let operator = operator.ok_or_else(|| self.expected("':[min max]' or a comparison after a NUMERIC field"))?;
+        let operator = self.lexer.one_of(&["==", "!=", ">=", "<=", ">", "<"]);
+        let operator = operator.ok_or_else(|| self.lexer.expected("':[min max]' or a comparison after a NUMERIC field"))?;
         let bound = (self.number("the operand")?, operator.len() == 1);
         Ok(match operator {
             "==" => range(field, bound, bound),
@@ -188,23 +339,38 @@ impl Parser<'_> {
     }
 
     fn bound(&mut self) -> Result<(f64, bool)> {
-        let is_excluded = self.eat("(");
+        let is_excluded = self.lexer.eat("(");
         Ok((self.number("the bound")?, is_excluded))
     }
 
+    fn circle(&mut self, field: usize) -> Result<Filter> {
+        const EXPECTED: &str = "':[longitude latitude radius unit]' after a GEO field";
+        if !self.lexer.eat_all(&[":", "["]) {
+            return Err(self.lexer.expected(EXPECTED));
+        }
+        let mut values = Vec::new();
+        for _ in 0..4 {
+            values.push(self.lexer.value(EXPECTED, DELIMITERS)?);
+            self.lexer.eat(",");
+        }
+        let circle = Circle::parse(&mut Args::new(&Vec::from_iter(values.iter().map(Vec::as_slice))))?;
+        self.count(1, true)?;
+        self.lexer.expect("]").map(|()| Filter::Circle(field, circle))
+    }
+
     fn vector_range(&mut self, field: usize) -> Result<Filter> {
-        if !self.eat_all(&[":", "[", "VECTOR_RANGE"]) {
-            return Err(self.expected("':[VECTOR_RANGE radius $vector]' after a VECTOR field"));
+        if !self.lexer.eat_all(&[":", "[", "VECTOR_RANGE"]) {
+            return Err(self.lexer.expected("':[VECTOR_RANGE radius $vector]' after a VECTOR field"));
         }
         let radius = self.number("the radius")? as f32;
         Ok(Filter::Within(self.vector(field, None)?, radius))
     }
 
     fn knn(&mut self) -> Result<(usize, Arc<VectorQuery>)> {
-        self.expect("[")?;
-        self.expect("KNN")?;
-        let count = args::integer(&mut Args::new(&[&self.value("a count", DELIMITERS)?]), "KNN", 0..=ROWS_MAX)?;
-        self.expect("@")?;
+        self.lexer.expect("[")?;
+        self.lexer.expect("KNN")?;
+        let count = args::integer(&mut Args::new(&[&self.lexer.value("a count", DELIMITERS)?]), "KNN", 0..=ROWS_MAX)?;
+        self.lexer.expect("@")?;
         let field = self.field(Some("VECTOR"))?;
         Ok((count, self.vector(field, Some(format!("__{}_score", self.schema.fields[field].name)))?))
     }
@@ -213,29 +379,27 @@ impl Parser<'_> {
     fn vector(&mut self, field: usize, alias: Option<String>) -> Result<Arc<VectorQuery>> {
         let Kind::Vector(options) = self.schema.fields[field].kind else { unreachable!("the caller checked the type") };
         self.count(1, true)?;
-        self.expect("$")?;
-        let vector = options.decode(&self.parameter()?)?;
+        self.lexer.expect("$")?;
+        let vector = options.decode(&self.lexer.parameter(DELIMITERS)?)?;
         let mut query =
             VectorQuery { field, vector, ef: options.ef_runtime, epsilon: options.epsilon as f32, is_exact: !options.is_hnsw, alias };
-        while !self.eat("]") {
+        while !self.lexer.eat("]") {
             self.vector_option(&mut query)?;
         }
-        if self.eat_all(&["=>", "{"]) {
-            while !self.eat("}") {
-                self.expect("$")?;
+        if self.lexer.eat_all(&["=>", "{"]) {
+            while !self.lexer.eat("}") {
+                self.lexer.expect("$")?;
                 self.vector_option(&mut query)?;
-                self.eat(";");
+                self.lexer.eat(";");
             }
         }
         let query = Arc::new(query);
-        self.vectors.push(query.clone());
+        self.query.vectors.push(query.clone());
         Ok(query)
     }
 
     fn vector_option(&mut self, query: &mut VectorQuery) -> Result<()> {
-        let name = self.value("an option or a closing bracket", DELIMITERS)?;
-        self.eat(":");
-        let value = self.value("the option's value", DELIMITERS)?;
+        let [name, value] = self.option()?;
         let pair = [&*name, &*value];
         let args = &mut Args::new(&pair);
         match args.one_of(&["AS", "YIELD_DISTANCE_AS", "EF_RUNTIME", "EPSILON", "HYBRID_POLICY", "BATCH_SIZE"]) {
@@ -250,87 +414,50 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Reads `name value` or `name: value`.
+    fn option(&mut self) -> Result<[Vec<u8>; 2]> {
+        let name = self.lexer.value("an option or a closing bracket", DELIMITERS)?;
+        self.lexer.eat(":");
+        Ok([name, self.lexer.value("the option's value", DELIMITERS)?])
+    }
+
     fn field(&mut self, kind: Option<&str>) -> Result<usize> {
-        field_position(self.schema, &self.literal(DELIMITERS), kind)
+        self.schema.require(&self.lexer.literal(DELIMITERS), kind)
     }
 
     fn number(&mut self, what: &str) -> Result<f64> {
-        args::number(&mut Args::new(&[&self.value("a number", DELIMITERS)?]), what)
+        args::number(&mut Args::new(&[&self.lexer.value("a number", DELIMITERS)?]), what)
     }
 
-    /// Reads a parameter, a quoted string or a literal.
-    fn value(&mut self, what: &str, delimiters: &[u8]) -> Result<Vec<u8>> {
-        if self.eat("$") {
-            self.parameter()
-        } else if self.eat("w'") {
-            Err(unsupported("wildcard matching (w'...')"))
-        } else if let Some(quote) = ["\"", "'"].into_iter().find(|quote| self.eat(quote)) {
-            let text = self.literal(quote.as_bytes());
-            self.expect(quote).map(|()| text)
-        } else {
-            Some(self.literal(delimiters)).filter(|text| !text.is_empty()).ok_or_else(|| self.expected(what))
+    fn has_leading_star(&mut self) -> bool {
+        self.lexer.peek();
+        matches!(self.lexer.rest(), [b'*', next, ..] if !DELIMITERS.contains(next))
+    }
+
+    fn eat_leading_star(&mut self) -> bool {
+        let is_present = self.has_leading_star() && self.lexer.eat("*");
+        if is_present {
+            self.uses("suffix matching");
         }
-    }
-
-    fn parameter(&mut self) -> Result<Vec<u8>> {
-        let name = self.literal(DELIMITERS);
-        let value = self.params.get(&*name).ok_or_else(|| Error::syntax(format!("no such parameter {}", quoted(&name))))?;
-        self.expanded_bytes += value.len();
-        at_most(self.expanded_bytes, QUERY_BYTES_MAX, "bytes in a query and its parameters").map(|()| value.to_vec())
-    }
-
-    /// Reads up to a delimiter. A backslash escapes the next byte.
-    fn literal(&mut self, delimiters: &[u8]) -> Vec<u8> {
-        let mut literal = Vec::new();
-        while let Some(byte) = self.text.get(self.at).filter(|byte| !delimiters.contains(byte)) {
-            self.at += usize::from(*byte == b'\\' && self.at + 1 < self.text.len());
-            literal.push(self.text[self.at]);
-            self.at += 1;
-        }
-        literal
+        is_present
     }
 
     /// Reads a `*` at the current position, which must end its word.
-    fn star(&mut self) -> Result<bool> {
-        match &self.text[self.at..] {
-            [b'*', next, ..] if !DELIMITERS.contains(next) => Err(unsupported("suffix or infix matching (*word)")),
-            rest => Ok(rest.starts_with(b"*") && self.eat("*")),
+    fn eat_trailing_star(&mut self) -> Result<bool> {
+        match self.lexer.rest() {
+            [b'*', next, ..] if !DELIMITERS.contains(next) => Err(self.lexer.expected("w'pattern' for a * inside a word")),
+            rest => Ok(rest.starts_with(b"*") && self.lexer.eat("*")),
         }
+    }
+
+    fn uses(&mut self, level_4_feature: &'static str) {
+        self.query.level_4_feature = Some(level_4_feature);
     }
 
     fn count(&mut self, clauses: usize, is_scanning: bool) -> Result<()> {
         self.clauses += clauses;
         self.scanning_clauses += usize::from(is_scanning);
         at_most(self.clauses, CLAUSES_MAX, "clauses in a query")?;
-        at_most(self.scanning_clauses, SCANNING_CLAUSES_MAX, "prefix, phrase and vector clauses in a query")
-    }
-
-    /// Skips whitespace and returns the next byte.
-    fn peek(&mut self) -> Option<u8> {
-        self.at = self.text.len() - self.text[self.at..].trim_ascii_start().len();
-        self.text.get(self.at).copied()
-    }
-
-    fn eat(&mut self, token: &str) -> bool {
-        self.peek();
-        let matches = self.text.get(self.at..self.at + token.len()).is_some_and(|next| next.eq_ignore_ascii_case(token.as_bytes()));
-        self.at += if matches { token.len() } else { 0 };
-        matches
-    }
-
-    /// Reads all of `tokens` or none.
-    fn eat_all(&mut self, tokens: &[&str]) -> bool {
-        let start = self.at;
-        let matches = tokens.iter().all(|token| self.eat(token));
-        self.at = if matches { self.at } else { start };
-        matches
-    }
-
-    fn expect(&mut self, token: &str) -> Result<()> {
-        if self.eat(token) { Ok(()) } else { Err(self.expected(&format!("'{token}'"))) }
-    }
-
-    fn expected(&self, what: &str) -> Error {
-        Error::syntax(format!("Syntax error at offset {} near {}: expected {what}", self.at, quoted(&self.text[self.at..])))
+        at_most(self.scanning_clauses, SCANNING_CLAUSES_MAX, "pattern, phrase, proximity, geographic and vector clauses in a query")
     }
 }

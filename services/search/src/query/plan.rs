@@ -1,16 +1,24 @@
-//! Parses `FT.SEARCH` and `FT.AGGREGATE` into one form: a filter, the columns to read, and a pipeline of steps.
+//! One form for `FT.SEARCH` and `FT.AGGREGATE`: a filter, the columns to read, and a pipeline of steps.
 //!
 //! Shards run the leading steps, so that each returns only its best rows or its partial groups.
 
+use super::expression::Expression;
 use super::filter::{Filter, VectorQuery};
-use super::parser::{self, Params, Query, field_position};
-use super::row::Reducer;
-use crate::args::{at_most, counted, integer, name, number, quoted, refuse};
-use crate::limits::{CLAUSES_MAX, FIELDS_MAX, ROWS_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+use super::group::{Grouping, ReduceClause};
+use super::lexer::Params;
+use super::markup::Markup;
+use super::options::{CORPUS, COUNT_TERMS, Clause, Options};
+use super::parser::Query;
+use super::partial::check_size;
+use super::row::{Budget, Cell, Row};
+use super::score::{Corpus, Scorer, Scoring};
+use crate::args::{at_most, name, quoted, unsupported};
+use crate::limits::{FIELDS_MAX, ROWS_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 use crate::schema::Kind;
-use crate::{Partitions, Schema};
+use crate::source::JsonFormat;
+use crate::{Partial, Partitions, Schema};
 use std::sync::Arc;
-use store::{Args, Error, Result};
+use store::{Args, Error, FeatureLevel, Result};
 
 /// The command that a plan serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +34,7 @@ pub enum Verb {
 }
 
 /// A parsed request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Plan {
     /// The definition that field positions refer to.
     pub schema: Arc<Schema>,
@@ -40,9 +48,22 @@ pub struct Plan {
     pub omits_content: bool,
     /// Whether `DD` was given.
     pub deletes_documents: bool,
+    /// Set by `WITHCURSOR`.
+    #[doc(hidden)]
+    pub paging: Option<Paging>,
+    /// Whether this is `FT.TAGVALS`, whose result has one group per tag and perhaps one without a value.
+    #[doc(hidden)]
+    pub lists_tags: bool,
     pub(super) query: Query,
     pub(super) inputs: Vec<Input>,
     pub(super) loads_all: bool,
+    pub(super) json_format: JsonFormat,
+    pub(super) scoring: Option<Scoring>,
+    /// The column that `WITHSCORES` returns.
+    pub(super) score_column: Option<usize>,
+    pub(super) markup: Markup,
+    /// What a shard does with a row before it collects it.
+    pub(super) row_steps: Vec<RowStep>,
     pub(super) collector: Collector,
     /// What remains to do after merging.
     pub(super) steps: Vec<Step>,
@@ -50,60 +71,81 @@ pub struct Plan {
     pub(super) names: Vec<Option<String>>,
 }
 
-/// Where a document's column comes from.
-#[derive(Debug)]
+/// How a cursor returns its result.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Paging {
+    /// Rows per reply.
+    pub count: usize,
+    /// How long the cursor remains after a read.
+    pub idle_ms: u64,
+}
+
+/// Where a document's column comes from. A `usize` is a field's position in the schema.
+#[derive(Clone, Debug)]
 pub(super) enum Input {
     Key,
-    Text(usize),
+    /// The whole value of a TAG field in a hash.
+    Tag(usize),
+    /// The tags of a field as they are indexed.
+    TagList(usize),
     Number(usize),
-    Distance(Arc<VectorQuery>),
-    /// A field read from the hash itself.
+    /// A schema field, read from the document itself.
+    Field(usize),
+    /// The same in lower case, for sorting.
+    Folded(usize),
+    /// Any other hash field or JSONPath.
     Stored(String),
+    Distance(Arc<VectorQuery>),
+    Score,
+    /// Missing until an `APPLY` step fills it.
+    Unset,
 }
 
 /// Columns, each with whether it sorts in descending order.
 pub(super) type Order = Vec<(usize, bool)>;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Step {
+    Row(RowStep),
     Sort(Order),
     Limit { offset: usize, count: usize },
     Group(Grouping),
 }
 
-#[derive(Debug)]
-pub(super) struct Grouping {
-    pub(super) columns: Vec<usize>,
-    pub(super) reducers: Vec<(Reducer, Option<usize>)>,
+#[derive(Clone, Debug)]
+pub(super) enum RowStep {
+    Apply(Expression, usize),
+    Filter(Expression),
 }
 
 /// What a shard keeps of its matches.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Collector {
     /// The first rows in an order, with ties broken by key.
     Top(Order, usize),
     Groups(Grouping),
+    /// Nothing: it returns the counts of a [`Corpus`] as the accumulators of one group.
+    Corpus,
 }
 
-/// An option that names columns. It is resolved after the query string, which needs `PARAMS` and may define distances.
-enum Clause<'a> {
-    Load(Vec<&'a [u8]>),
-    Sort(Vec<&'a [u8]>),
-    Limit(usize, usize),
-    Group(Vec<&'a [u8]>, Vec<Reduction<'a>>),
-}
-
-struct Reduction<'a> {
-    reducer: Reducer,
-    column: Option<&'a [u8]>,
-    name: String,
-}
-
-#[derive(Default)]
-struct Options<'a> {
-    params: Params<'a>,
-    ranges: Vec<Filter>,
-    clauses: Vec<Clause<'a>>,
+impl RowStep {
+    /// Returns whether the row remains. Adds the size of a new value to `bytes`, which is limited like a result.
+    pub(super) fn run(&self, row: &mut Row, bytes: &mut usize, budget: &mut Budget) -> Result<bool> {
+        match self {
+            RowStep::Filter(condition) => Ok(condition.evaluate(&row.cells, budget)?.is_true()),
+            RowStep::Apply(expression, column) => {
+                let cell = match expression.evaluate(&row.cells, budget)? {
+                    number @ (Cell::Number(_) | Cell::Distance(_)) => Cell::computed(number.number()),
+                    other => other.map(Vec::from),
+                };
+                *bytes += cell.bytes();
+                row.cells.resize(row.cells.len().max(column + 1), Cell::Missing);
+                row.cells[*column] = cell;
+                check_size(*bytes).map(|()| true)
+            }
+        }
+    }
 }
 
 impl Plan {
@@ -114,95 +156,98 @@ impl Plan {
     pub fn parse(schema: Arc<Schema>, verb: Verb, arguments: &[&[u8]]) -> Result<Plan> {
         let args = &mut Args::new(arguments);
         let text = if matches!(verb, Verb::Search | Verb::Aggregate) { args.bytes("the query")? } else { b"*" };
+        let mut options = Options::parse(&schema, verb, args)?;
+        let mut query = Query::parse(&schema, &options.syntax, text, &mut options.params)?;
+        query.level_4_feature = query.level_4_feature.or(options.level_4_feature);
+        if !options.filters.is_empty() {
+            query.filter = Filter::And(options.filters.drain(..).chain([query.filter]).collect());
+        }
         let mut plan = Plan {
             schema,
             verb,
-            timeout_ms: if verb == Verb::Drop { TIMEOUT_MS_MAX } else { TIMEOUT_MS_DEFAULT } as u64,
-            partial: None,
-            omits_content: false,
-            deletes_documents: false,
-            query: Query { filter: Filter::All, knn: None, vectors: Vec::new() },
+            timeout_ms: options.timeout_ms.unwrap_or(if verb == Verb::Drop { TIMEOUT_MS_MAX } else { TIMEOUT_MS_DEFAULT }) as u64,
+            partial: options.partial,
+            omits_content: options.omits_content,
+            deletes_documents: options.deletes_documents,
+            paging: options.paging,
+            lists_tags: false,
+            query,
             inputs: Vec::new(),
-            loads_all: verb == Verb::Search,
-            collector: Collector::Top(Vec::new(), usize::MAX),
+            loads_all: (verb == Verb::Search) != options.reverses_content && !options.omits_content,
+            json_format: match verb {
+                _ if options.returns_all_matches => JsonFormat::All,
+                Verb::Aggregate => JsonFormat::FirstTyped,
+                _ => JsonFormat::First,
+            },
+            scoring: None,
+            score_column: None,
+            markup: std::mem::take(&mut options.markup),
+            row_steps: Vec::new(),
+            collector: Collector::Corpus,
             steps: Vec::new(),
             names: Vec::new(),
         };
-        let mut options = Options::default();
-        while !args.is_empty() {
-            plan.parse_option(args, &mut options)?;
-            at_most(options.clauses.len() + options.ranges.len(), FIELDS_MAX, "steps in a query")?;
+        if plan.schema.is_json && plan.loads_all && !plan.markup.is_empty() {
+            return Err(unsupported("HIGHLIGHT or SUMMARIZE of a whole JSON document, without RETURN,"));
         }
-        plan.query = parser::parse(&plan.schema, text, &options.params)?;
-        if !options.ranges.is_empty() {
-            options.ranges.push(plan.query.filter);
-            plan.query.filter = Filter::And(options.ranges);
+        let counts_terms = options.counts_terms;
+        plan.resolve(options)?;
+        if !counts_terms {
+            plan.push_down();
         }
-        plan.resolve(options.clauses)?;
-        plan.push_down();
         Ok(plan)
     }
 
-    fn parse_option<'a>(&mut self, args: &mut Args<'a>, options: &mut Options<'a>) -> Result<()> {
-        const COMMON: &[&str] = &["PARAMS", "LIMIT", "SORTBY", "TIMEOUT", "DIALECT", "VERBATIM", "WITHCOUNT"];
-        let allowed: &[&[&str]] = match self.verb {
-            Verb::Search => &[COMMON, &["NOCONTENT", "RETURN", "FILTER", "NOSTOPWORDS"]],
-            Verb::Aggregate => &[COMMON, &["LOAD", "GROUPBY", "SCORER"]],
-            Verb::Info => &[],
-            Verb::Drop => &[&["DD", ""]],
-        };
-        let Options { params, ranges, clauses } = options;
-        match allowed.iter().find_map(|names| args.one_of(names)).or_else(|| args.one_of(&[Plan::PARTIAL])) {
-            Some(Plan::PARTIAL) if self.verb == Verb::Drop && !self.deletes_documents => return Err(Error::syntax("_PARTIAL needs DD")),
-            Some(Plan::PARTIAL) => {
-                let set = args.bytes("the partition set")?.try_into().map_err(|_| Error::syntax("invalid partition set"))?;
-                self.partial = Some(Partitions(set));
-            }
-            Some("PARAMS") => match counted(args, "PARAMS", 2 * CLAUSES_MAX)?.as_chunks() {
-                (pairs, []) if params.is_empty() => params.extend(pairs.iter().map(|[name, value]| (*name, *value))),
-                _ => return Err(Error::syntax("PARAMS must be given once, with pairs of names and values")),
-            },
-            Some("LIMIT") => clauses.push(Clause::Limit(args.unsigned("the offset")? as usize, args.unsigned("the limit")? as usize)),
-            Some("SORTBY") if self.verb == Verb::Search => {
-                clauses.push(Clause::Sort(vec![args.bytes("the sort field")?, args.one_of(&["ASC", "DESC"]).unwrap_or("ASC").as_bytes()]));
-            }
-            Some("SORTBY") => {
-                clauses.push(Clause::Sort(counted(args, "SORTBY", FIELDS_MAX)?));
-                if args.keyword("MAX") && !args.keyword("0") {
-                    clauses.push(Clause::Limit(0, args.unsigned("MAX")? as usize));
-                }
-            }
-            Some("TIMEOUT") if args.keyword("0") => self.timeout_ms = TIMEOUT_MS_MAX as u64,
-            Some("TIMEOUT") => self.timeout_ms = integer(args, "TIMEOUT", 0..=TIMEOUT_MS_MAX)? as u64,
-            Some("DIALECT") if args.one_of(&["2", "3", "4"]).is_none() => return refuse(args, "DIALECT"),
-            Some("NOCONTENT") => self.omits_content = true,
-            Some("RETURN") if args.keyword("0") => self.omits_content = true,
-            Some("LOAD") if args.keyword("*") => self.loads_all = true,
-            Some(option @ ("RETURN" | "LOAD")) => {
-                self.loads_all &= option == "LOAD";
-                clauses.push(Clause::Load(counted(args, option, 3 * FIELDS_MAX)?));
-            }
-            Some("FILTER") => {
-                let field = field_position(&self.schema, args.bytes("the FILTER field")?, Some("NUMERIC"))?;
-                ranges.push(parser::range(field, parse_bound(args)?, parse_bound(args)?));
-            }
-            Some("GROUPBY") => clauses.push(Clause::Group(counted(args, "GROUPBY", FIELDS_MAX)?, parse_reductions(args)?)),
-            // Clients send it by default. It has no effect without ADDSCORES, which is refused.
-            Some("SCORER") => _ = args.bytes("the scorer")?,
-            Some("DD") => self.deletes_documents = true,
-            Some(_) => {}
-            None => return refuse(args, "option"),
+    /// Parses the arguments of `FT.TAGVALS` after the index name.
+    #[doc(hidden)]
+    pub fn parse_tag_values(schema: Arc<Schema>, arguments: &[&[u8]]) -> Result<Plan> {
+        let field = schema.require(Args::new(arguments).bytes("the field")?, Some("TAG"))?;
+        // Like FT.INFO, it has no options but `_PARTIAL`.
+        let mut plan = Plan::parse(schema, Verb::Info, &arguments[1..])?;
+        (plan.verb, plan.lists_tags, plan.query.level_4_feature) = (Verb::Aggregate, true, Some("FT.TAGVALS"));
+        plan.add_column(Input::TagList(field), Some(String::new()))?;
+        plan.collector = Collector::Groups(Grouping::new(vec![0]));
+        Ok(plan)
+    }
+
+    /// Fails unless the members of a cluster at `level` understand the request.
+    #[doc(hidden)]
+    pub fn require_level(&self, level: FeatureLevel) -> Result<()> {
+        self.query.level_4_feature.map_or(Ok(()), |feature| level.require(FeatureLevel::V4, feature))
+    }
+
+    /// The plan that must run first, if the scores depend on statistics. Its merged result goes to [`Plan::with_corpus`].
+    #[doc(hidden)]
+    pub fn corpus_plan(&self) -> Option<Plan> {
+        let scoring = self.scoring.as_ref().filter(|_| !matches!(self.collector, Collector::Corpus | Collector::Top(_, 0)))?;
+        (scoring.scorer != Scorer::DocScore && scoring.corpus.is_none()).then(|| Plan { collector: Collector::Corpus, ..self.clone() })
+    }
+
+    /// This plan, with the result of its [`Plan::corpus_plan`].
+    #[doc(hidden)]
+    pub fn with_corpus(&self, merged: &Partial) -> Plan {
+        let corpus = Corpus::from_counts(merged.rows.values().flat_map(|row| &row.accumulators).map(|accumulator| accumulator.count));
+        Plan { scoring: self.scoring.as_ref().map(|scoring| Scoring { scorer: scoring.scorer, corpus: Some(corpus) }), ..self.clone() }
+    }
+
+    /// What to append to the client's request, so that another group parses it into this plan.
+    #[doc(hidden)]
+    pub fn internal_arguments(&self) -> Vec<Vec<u8>> {
+        match self.scoring.as_ref().and_then(|scoring| scoring.corpus.as_ref()) {
+            _ if matches!(self.collector, Collector::Corpus) => vec![COUNT_TERMS.into()],
+            Some(corpus) => vec![CORPUS.into(), corpus.counts().flat_map(u64::to_le_bytes).collect()],
+            None => Vec::new(),
         }
-        Ok(())
     }
 
     /// Turns clauses into inputs and steps. A KNN query's distance becomes column 0.
-    fn resolve(&mut self, mut clauses: Vec<Clause<'_>>) -> Result<()> {
-        self.loads_all &= !self.omits_content;
-        for vector in self.query.vectors.iter().rev().filter(|vector| vector.alias.is_some()) {
-            self.inputs.push(Input::Distance(vector.clone()));
-            self.names.push(vector.alias.clone().filter(|_| self.loads_all || self.verb == Verb::Aggregate));
+    fn resolve(&mut self, mut options: Options<'_>) -> Result<()> {
+        for vector in self.query.vectors.clone().into_iter().rev().filter(|vector| vector.alias.is_some()) {
+            let name = vector.alias.clone().filter(|_| self.loads_all || self.verb == Verb::Aggregate);
+            self.add_column(Input::Distance(vector), name)?;
         }
+        self.resolve_scores(&mut options)?;
+        let Options { mut clauses, mut params, .. } = options;
         if self.verb == Verb::Search {
             // Its options are not a pipeline: the limit applies last.
             let limit = clauses.extract_if(.., |clause| matches!(clause, Clause::Limit(..))).last();
@@ -216,11 +261,33 @@ impl Plan {
                 }
                 Clause::Sort(keys) => Step::Sort(self.order(&mut Args::new(&keys))?),
                 Clause::Limit(offset, count) => Step::Limit { offset, count },
-                Clause::Group(keys, reductions) => Step::Group(self.grouping(&keys, reductions)?),
+                Clause::Group(keys, reducers) => Step::Group(self.grouping(&keys, reducers)?),
+                Clause::Filter(text) => Step::Row(RowStep::Filter(self.expression(text, &mut params)?)),
+                Clause::Apply(text, name) => {
+                    let (expression, name) = (self.expression(text, &mut params)?, Some(name));
+                    let known = self.names.iter().position(|known| *known == name);
+                    Step::Row(RowStep::Apply(expression, known.map_or_else(|| self.add_column(Input::Unset, name), Ok)?))
+                }
             };
             self.steps.push(step);
         }
-        at_most(self.inputs.len(), 2 * FIELDS_MAX, "columns in a query")
+        Ok(())
+    }
+
+    /// Adds the score column if it is returned or orders the result. An index with the rules of level 3 ranks only on request.
+    fn resolve_scores(&mut self, options: &mut Options<'_>) -> Result<()> {
+        let (is_search, has_words) = (self.verb == Verb::Search, !self.query.words.is_empty());
+        let is_ordered = self.query.knn.is_some() || options.clauses.iter().any(|clause| matches!(clause, Clause::Sort(_)));
+        let may_rank = self.schema.rules > FeatureLevel::V3 || options.returns_scores || options.scorer.is_some();
+        let is_ranked = is_search && has_words && may_rank && !is_ordered;
+        if is_ranked || options.returns_scores {
+            let scorer = options.scorer.map_or(Ok(Scorer::Bm25), Scorer::parse)?;
+            self.scoring = Some(Scoring { scorer: if has_words { scorer } else { Scorer::DocScore }, corpus: options.corpus.take() });
+            let column = self.add_column(Input::Score, (!is_search).then(|| "__score".into()))?;
+            self.score_column = (is_search && options.returns_scores).then_some(column);
+            self.steps.extend(is_ranked.then(|| Step::Sort(vec![(column, true)])));
+        }
+        Ok(())
     }
 
     fn load(&mut self, args: &mut Args<'_>) -> Result<()> {
@@ -233,14 +300,12 @@ impl Plan {
             let alias = Some(if args.keyword("AS") { name(args, "an alias")? } else { field.to_owned() });
             let input = match self.input(field) {
                 // FT.SEARCH returns numbers as they were written.
-                Some(Input::Number(at)) if self.verb == Verb::Search => Input::Stored(self.schema.fields[at].identifier.clone()),
-                input => input.unwrap_or_else(|| Input::Stored(field.to_owned())),
+                Some(Input::Number(at)) if self.verb == Verb::Search => Input::Field(at),
+                input => input.unwrap_or_else(|| self.stored(field)),
             };
             if !self.names.contains(&alias) {
-                self.inputs.push(input);
-                self.names.push(alias);
+                self.add_column(input, alias)?;
             }
-            at_most(self.inputs.len(), 2 * FIELDS_MAX, "columns in a query")?;
         }
         Ok(())
     }
@@ -248,24 +313,36 @@ impl Plan {
     fn order(&mut self, args: &mut Args<'_>) -> Result<Order> {
         let mut order = Vec::new();
         while !args.is_empty() {
-            order.push((self.column(args.bytes("the sort field")?)?, args.one_of(&["ASC", "DESC"]) == Some("DESC")));
+            let column = self.column(args.bytes("the sort field")?)?;
+            if let (Verb::Search, Some(&(Input::Tag(at) | Input::Field(at)))) = (self.verb, self.inputs.get(column))
+                && let field = &self.schema.fields[at]
+                && (self.schema.rules > FeatureLevel::V3 && !self.schema.is_json)
+                && (field.has("SORTABLE") && !field.has("UNF") && !field.has("CASESENSITIVE"))
+            {
+                self.inputs[column] = Input::Folded(at);
+            }
+            order.push((column, args.one_of(&["ASC", "DESC"]) == Some("DESC")));
         }
         Ok(order)
     }
 
-    fn grouping(&mut self, keys: &[&[u8]], reductions: Vec<Reduction<'_>>) -> Result<Grouping> {
+    fn grouping(&mut self, keys: &[&[u8]], reducers: Vec<ReduceClause<'_>>) -> Result<Grouping> {
         let columns = keys.iter().map(|key| self.column(key)).collect::<Result<Vec<_>>>()?;
         let mut names: Vec<_> = columns.iter().map(|column| self.names[*column].clone()).collect();
-        let mut reducers = Vec::new();
-        for Reduction { reducer, column, name } in reductions {
+        let mut grouping = Grouping::new(columns);
+        for ReduceClause { reducer, inputs, name } in reducers {
             if names.iter().flatten().any(|other| *other == name) {
                 return Err(Error::syntax(format!("duplicate column {}", quoted(&name))));
             }
-            reducers.push((reducer, column.map(|name| self.column(name)).transpose()?));
+            grouping.add_reducer(reducer, inputs.into_iter().map(|name| self.column(name)).collect::<Result<_>>()?);
             names.push(Some(name));
         }
         (self.names, self.loads_all) = (names, false);
-        Ok(Grouping { columns, reducers })
+        Ok(grouping)
+    }
+
+    fn expression<'a>(&mut self, text: &'a [u8], params: &mut Params<'a>) -> Result<Expression> {
+        Expression::parse(text, params, &mut |name| self.column(name))
     }
 
     /// Finds a column, or adds one for a schema field.
@@ -278,10 +355,17 @@ impl Plan {
         if self.is_grouped() {
             return Err(Error::syntax(format!("{} is not a result of the preceding GROUPBY", quoted(&*name))));
         }
-        let input = self.input(&name).or_else(|| (is_named && self.loads_all).then(|| Input::Stored(name.to_string())));
-        self.inputs.push(input.ok_or_else(|| Error::syntax(format!("field {} is neither in the schema nor loaded", quoted(&*name))))?);
-        self.names.push(is_named.then(|| name.into_owned()));
-        Ok(self.names.len() - 1)
+        let input = self.input(&name).or_else(|| (is_named && self.loads_all).then(|| self.stored(&name)));
+        let input = input.ok_or_else(|| Error::syntax(format!("field {} is neither in the schema nor loaded", quoted(&*name))))?;
+        self.add_column(input, is_named.then(|| name.into_owned()))
+    }
+
+    fn add_column(&mut self, input: Input, name: Option<String>) -> Result<usize> {
+        if !self.is_grouped() {
+            self.inputs.push(input);
+        }
+        self.names.push(name);
+        at_most(self.names.len(), 2 * FIELDS_MAX, "columns in a query").map(|()| self.names.len() - 1)
     }
 
     fn input(&self, name: &str) -> Option<Input> {
@@ -289,12 +373,16 @@ impl Plan {
             return Some(Input::Distance(vector.clone()));
         }
         let Some(position) = self.schema.position(name.as_bytes()) else { return (name == "__key").then_some(Input::Key) };
-        let field = &self.schema.fields[position];
-        Some(match field.kind {
-            Kind::Terms(_) => Input::Text(position),
+        Some(match self.schema.fields[position].kind {
+            Kind::Tag(_) if !self.schema.is_json => Input::Tag(position),
             Kind::Numeric => Input::Number(position),
-            Kind::Vector(_) => Input::Stored(field.identifier.clone()),
+            _ => Input::Field(position),
         })
+    }
+
+    /// A name outside the schema. In a JSON document, it must be a path.
+    fn stored(&self, name: &str) -> Input {
+        if self.schema.is_json && !name.starts_with('$') { Input::Unset } else { Input::Stored(name.to_owned()) }
     }
 
     fn is_grouped(&self) -> bool {
@@ -306,6 +394,10 @@ impl Plan {
         if let Some((count, _)) = self.query.knn {
             self.collector = Collector::Top(vec![(0, false)], count);
             return;
+        }
+        while let Some(Step::Row(step)) = self.steps.first() {
+            self.row_steps.push(step.clone());
+            self.steps.remove(0);
         }
         let first = self.steps.first().is_some_and(|step| !matches!(step, Step::Limit { .. })).then(|| self.steps.remove(0));
         let rows = match self.steps.first() {
@@ -319,28 +411,4 @@ impl Plan {
             _ => Collector::Top(Vec::new(), rows),
         };
     }
-}
-
-fn parse_bound(args: &mut Args<'_>) -> Result<(f64, bool)> {
-    let text = args.bytes("a FILTER bound")?;
-    let exclusive = text.strip_prefix(b"(");
-    Ok((number(&mut Args::new(&[exclusive.unwrap_or(text)]), "the bound")?, exclusive.is_some()))
-}
-
-fn parse_reductions<'a>(args: &mut Args<'a>) -> Result<Vec<Reduction<'a>>> {
-    const REDUCERS: [(&str, Reducer); 5] =
-        [("COUNT", Reducer::Count), ("SUM", Reducer::Sum), ("MIN", Reducer::Min), ("MAX", Reducer::Max), ("AVG", Reducer::Average)];
-    let mut reductions = Vec::new();
-    while args.keyword("REDUCE") {
-        let Some((function, reducer)) = REDUCERS.into_iter().find(|(name, _)| args.keyword(name)) else { return refuse(args, "reducer") };
-        let column = counted(args, function, usize::from(reducer != Reducer::Count))?.pop();
-        if column.is_none() && reducer != Reducer::Count {
-            return Err(Error::syntax(format!("{function} needs a field")));
-        }
-        let field = String::from_utf8_lossy(column.unwrap_or_default());
-        let generated = format!("__generated_alias{function}{}", field.trim_start_matches('@')).to_lowercase();
-        reductions.push(Reduction { reducer, column, name: if args.keyword("AS") { name(args, "an alias")? } else { generated } });
-        at_most(reductions.len(), FIELDS_MAX, "reducers")?;
-    }
-    Ok(reductions)
 }

@@ -1,8 +1,15 @@
-//! Result rows, their sort keys, and the reducers of `GROUPBY`.
+//! Result rows, their values and their sort keys.
+//!
+//! Groups of feature level 3 exchange these types, so their archived layout is fixed. Only variants may be added, at the end.
 
-use crate::args::parse_number;
+use super::group::Accumulator;
+use crate::args::{at_most, parse_number};
+use crate::index::documents::{items, push_cell};
 use crate::index::ordinal;
+use crate::limits::UNSLICED_UNITS_MAX;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::borrow::Cow;
+use store::Result;
 
 /// A column's value, owned or borrowed.
 #[derive(Clone, Copy, Debug, Archive, Serialize, Deserialize)]
@@ -11,6 +18,28 @@ pub(crate) enum Cell<B> {
     Number(f64),
     Distance(f32),
     Bytes(B),
+    /// A number from an expression. As in Redis, it is shown with 12 significant digits unless it is an integer.
+    Computed(f64),
+    /// Strings, as [`items`] reads them.
+    List(B),
+}
+
+pub(crate) type Value<'a> = Cell<Cow<'a, [u8]>>;
+
+impl<B: From<Vec<u8>>> Cell<B> {
+    pub(crate) fn computed(number: Option<f64>) -> Cell<B> {
+        number.filter(|number| !number.is_nan()).map_or(Cell::Missing, Cell::Computed)
+    }
+
+    pub(crate) fn flag(flag: bool) -> Cell<B> {
+        Cell::Computed(flag.into())
+    }
+
+    pub(crate) fn list(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Cell<B> {
+        let mut list = Vec::new();
+        items.into_iter().for_each(|item| push_cell(&mut list, Some(item.as_ref())));
+        Cell::List(list.into())
+    }
 }
 
 impl<B: AsRef<[u8]>> Cell<B> {
@@ -20,27 +49,56 @@ impl<B: AsRef<[u8]>> Cell<B> {
             Cell::Number(number) => Cell::Number(*number),
             Cell::Distance(distance) => Cell::Distance(*distance),
             Cell::Bytes(bytes) => Cell::Bytes(convert(bytes.as_ref())),
+            Cell::Computed(number) => Cell::Computed(*number),
+            Cell::List(list) => Cell::List(convert(list.as_ref())),
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Cell<Vec<u8>>>() + if let Cell::Bytes(bytes) = self { bytes.as_ref().len() } else { 0 }
+        size_of::<Cell<Vec<u8>>>() + if let Cell::Bytes(bytes) | Cell::List(bytes) = self { bytes.as_ref().len() } else { 0 }
     }
 
-    fn number(&self) -> Option<f64> {
+    pub(crate) fn number(&self) -> Option<f64> {
         match self {
-            Cell::Missing => None,
-            Cell::Number(number) => Some(*number),
+            Cell::Missing | Cell::List(_) => None,
+            Cell::Number(number) | Cell::Computed(number) => Some(*number),
             Cell::Distance(distance) => Some(f64::from(*distance)),
             Cell::Bytes(bytes) => parse_number(bytes.as_ref()),
         }
+    }
+
+    pub(crate) fn is_true(&self) -> bool {
+        match self {
+            Cell::Bytes(bytes) | Cell::List(bytes) => !bytes.as_ref().is_empty(),
+            _ => self.number().is_some_and(|number| number != 0.0),
+        }
+    }
+
+    /// The value as a client sees it. The items of a list are joined with commas.
+    pub(crate) fn text(&self) -> Option<Cow<'_, [u8]>> {
+        let number = match *self {
+            Cell::Missing => return None,
+            Cell::Bytes(ref bytes) => return Some(bytes.as_ref().into()),
+            Cell::List(ref list) => return Some(Vec::from_iter(items(list.as_ref())).join(&b',').into()),
+            Cell::Distance(distance) => distance.to_string(),
+            Cell::Computed(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => (number as i64).to_string(),
+            Cell::Computed(number) => format_number(format!("{number:.11e}").parse().unwrap_or(number)),
+            Cell::Number(number) => format_number(number),
+        };
+        Some(number.into_bytes().into())
     }
 
     /// Appends a prefix-free encoding whose byte order is the sort order. Missing values sort last in both directions.
     pub(crate) fn push_sort_key(&self, is_descending: bool, key: &mut Vec<u8>) {
         key.push(u8::from(matches!(self, Cell::Missing)));
         let start = key.len();
-        if let Cell::Bytes(bytes) = self {
+        // These may share a column with strings, none of which starts with these bytes.
+        match self {
+            Cell::Computed(_) => key.extend([0, 2]),
+            Cell::List(_) => key.extend([0, 3]),
+            _ => {}
+        }
+        if let Cell::Bytes(bytes) | Cell::List(bytes) = self {
             for part in bytes.as_ref().split_inclusive(|byte| *byte == 0) {
                 key.extend_from_slice(part);
                 key.extend(part.ends_with(&[0]).then_some(1));
@@ -55,16 +113,8 @@ impl<B: AsRef<[u8]>> Cell<B> {
     }
 }
 
-impl Cell<Vec<u8>> {
-    pub(crate) fn into_text(self) -> Option<Vec<u8>> {
-        match self {
-            Cell::Missing => None,
-            Cell::Number(number) if number != 0.0 && !(1e-7..1e21).contains(&number.abs()) => Some(format!("{number:e}").into()),
-            Cell::Number(number) => Some((number + 0.0).to_string().into()),
-            Cell::Distance(distance) => Some(distance.to_string().into()),
-            Cell::Bytes(bytes) => Some(bytes),
-        }
-    }
+fn format_number(number: f64) -> String {
+    if number != 0.0 && !(1e-7..1e21).contains(&number.abs()) { format!("{number:e}") } else { (number + 0.0).to_string() }
 }
 
 /// A document or a group.
@@ -72,7 +122,7 @@ impl Cell<Vec<u8>> {
 pub(crate) struct Row {
     pub(crate) key: Vec<u8>,
     pub(crate) cells: Vec<Cell<Vec<u8>>>,
-    /// The whole hash, if the query returns it.
+    /// The whole document, if the query returns it.
     pub(crate) content: Vec<(Vec<u8>, Vec<u8>)>,
     /// For a group, one per reducer.
     pub(crate) accumulators: Vec<Accumulator>,
@@ -90,49 +140,15 @@ impl Row {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Reducer {
-    Count,
-    Sum,
-    Min,
-    Max,
-    Average,
+/// Limits work that cannot pause.
+#[derive(Default)]
+pub(crate) struct Budget {
+    pub(crate) spent: usize,
 }
 
-/// A summary of numbers from which every reducer follows, and which shards can merge.
-#[derive(Clone, Copy, Debug, Archive, Serialize, Deserialize)]
-pub(crate) struct Accumulator {
-    count: u64,
-    sum: f64,
-    min: f64,
-    max: f64,
-}
-
-impl Accumulator {
-    pub(crate) const EMPTY: Accumulator = Accumulator { count: 0, sum: 0.0, min: f64::INFINITY, max: f64::NEG_INFINITY };
-
-    /// Adds a value, unless it is missing or not a number.
-    pub(crate) fn add(&mut self, cell: Cell<&[u8]>) {
-        if let Some(number) = cell.number() {
-            self.merge(&Accumulator { count: 1, sum: number, min: number, max: number });
-        }
-    }
-
-    pub(crate) fn merge(&mut self, other: &Accumulator) {
-        self.count += other.count;
-        self.sum += other.sum;
-        self.min = self.min.min(other.min);
-        self.max = self.max.max(other.max);
-    }
-
-    pub(crate) fn result(&self, reducer: Reducer) -> Cell<Vec<u8>> {
-        Cell::Number(match reducer {
-            Reducer::Count => self.count as f64,
-            Reducer::Sum => self.sum,
-            _ if self.count == 0 => return Cell::Missing,
-            Reducer::Min => self.min,
-            Reducer::Max => self.max,
-            Reducer::Average => self.sum / self.count as f64,
-        })
+impl Budget {
+    pub(crate) fn spend(&mut self, units: usize) -> Result<()> {
+        self.spent = self.spent.saturating_add(units);
+        at_most(self.spent, UNSLICED_UNITS_MAX, "operations in the steps of a query; simplify them or use fewer rows")
     }
 }

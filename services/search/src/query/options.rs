@@ -1,0 +1,206 @@
+//! Parses the options of a request. Those that name columns are resolved later, because the query string may define some.
+
+use super::filter::Filter;
+use super::group::ReduceClause;
+use super::lexer::Params;
+use super::markup::Markup;
+use super::parser::{self, Syntax};
+use super::plan::Paging;
+use super::score::Corpus;
+use crate::args::{at_most, counted, integer, name, number, refuse};
+use crate::geo::Circle;
+use crate::limits::{CLAUSES_MAX, FIELDS_MAX, TIMEOUT_MS_MAX};
+use crate::text::language::Language;
+use crate::{Partitions, Plan, Schema, Verb};
+use std::collections::BTreeSet;
+use store::{Args, Error, Result};
+
+/// Asks another group for the statistics of a ranked query.
+pub(super) const COUNT_TERMS: &str = "_COUNT_TERMS";
+/// Gives another group the merged statistics, as little-endian `u64`s.
+pub(super) const CORPUS: &str = "_CORPUS";
+
+/// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and beyond it.
+const SHARED: [&[&str]; 2] = [
+    &["PARAMS", "LIMIT", "SORTBY", "TIMEOUT", "DIALECT", "VERBATIM", "WITHCOUNT"],
+    &["WITHOUTCOUNT", "LANGUAGE", "SLOP", "INORDER", COUNT_TERMS, CORPUS],
+];
+const SEARCH: [&[&str]; 2] = [
+    &["NOCONTENT", "RETURN", "FILTER", "NOSTOPWORDS"],
+    &["WITHSCORES", "SCORER", "GEOFILTER", "INKEYS", "INFIELDS", "HIGHLIGHT", "SUMMARIZE"],
+];
+const AGGREGATE: [&[&str]; 2] = [&["LOAD", "GROUPBY", "SCORER"], &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR"]];
+
+pub(super) enum Clause<'a> {
+    Load(Vec<&'a [u8]>),
+    Sort(Vec<&'a [u8]>),
+    Limit(usize, usize),
+    Group(Vec<&'a [u8]>, Vec<ReduceClause<'a>>),
+    Apply(&'a [u8], String),
+    Filter(&'a [u8]),
+}
+
+#[derive(Default)]
+pub(super) struct Options<'a> {
+    pub(super) params: Params<'a>,
+    pub(super) syntax: Syntax,
+    /// Conditions besides the query string.
+    pub(super) filters: Vec<Filter>,
+    pub(super) clauses: Vec<Clause<'a>>,
+    pub(super) markup: Markup,
+    pub(super) paging: Option<Paging>,
+    pub(super) timeout_ms: Option<usize>,
+    pub(super) partial: Option<Partitions>,
+    pub(super) scorer: Option<&'a [u8]>,
+    pub(super) corpus: Option<Corpus>,
+    pub(super) counts_terms: bool,
+    pub(super) returns_scores: bool,
+    pub(super) omits_content: bool,
+    /// Whether `RETURN` or `LOAD *` was given, which reverse the command's default.
+    pub(super) reverses_content: bool,
+    /// From dialect 3 on, a JSONPath returns all its matches.
+    pub(super) returns_all_matches: bool,
+    pub(super) deletes_documents: bool,
+    /// An option that the release of level 3 refuses.
+    pub(super) level_4_feature: Option<&'static str>,
+}
+
+impl<'a> Options<'a> {
+    pub(super) fn parse(schema: &Schema, verb: Verb, args: &mut Args<'a>) -> Result<Options<'a>> {
+        let allowed: &[[&[&str]; 2]] = match verb {
+            Verb::Search => &[SHARED, SEARCH],
+            Verb::Aggregate => &[SHARED, AGGREGATE],
+            Verb::Info => &[],
+            Verb::Drop => &[[&["DD", ""], &[]]],
+        };
+        let mut options = Options::default();
+        while !args.is_empty() {
+            let newer = allowed.iter().find_map(|[_, newer]| args.one_of(newer));
+            options.level_4_feature = options.level_4_feature.or(newer);
+            match newer.or_else(|| allowed.iter().find_map(|[older, _]| args.one_of(older))).or_else(|| args.one_of(&[Plan::PARTIAL])) {
+                Some(option) => options.parse_one(schema, verb, option, args)?,
+                None => return refuse(args, "option"),
+            }
+            at_most(options.clauses.len() + options.filters.len(), FIELDS_MAX, "steps in a query")?;
+        }
+        match options.partial {
+            Some(_) if verb == Verb::Drop && !options.deletes_documents => Err(Error::syntax("_PARTIAL needs DD")),
+            None if options.counts_terms => Err(Error::syntax("_COUNT_TERMS needs _PARTIAL")),
+            _ => Ok(options),
+        }
+    }
+
+    fn parse_one(&mut self, schema: &Schema, verb: Verb, option: &str, args: &mut Args<'a>) -> Result<()> {
+        let Options { params, syntax, filters, clauses, .. } = self;
+        match option {
+            "PARAMS" => match counted(args, option, 2 * CLAUSES_MAX)?.as_chunks() {
+                (pairs, []) if params.values.is_empty() => params.values.extend(pairs.iter().map(|[name, value]| (*name, *value))),
+                _ => return Err(Error::syntax("PARAMS must be given once, with pairs of names and values")),
+            },
+            "DIALECT" => {
+                let Some(dialect) = args.one_of(&["1", "2", "3", "4"]) else { return refuse(args, option) };
+                (syntax.is_dialect_1, self.returns_all_matches) = (dialect == "1", dialect >= "3");
+                self.level_4_feature = self.level_4_feature.or(syntax.is_dialect_1.then_some("DIALECT 1"));
+            }
+            "VERBATIM" => syntax.is_verbatim = true,
+            "NOSTOPWORDS" => syntax.keeps_stop_words = true,
+            "LANGUAGE" => syntax.language = Some(Language::parse(args)?),
+            "SLOP" => syntax.slop = usize::try_from(args.integer(option)?).ok(),
+            "INORDER" => syntax.is_in_order = true,
+            "INFIELDS" => {
+                let fields = counted(args, option, FIELDS_MAX)?.into_iter().map(|name| schema.require(name, Some("TEXT")));
+                syntax.fields = Some(fields.collect::<Result<Vec<_>>>()?).filter(|fields| !fields.is_empty());
+            }
+            "INKEYS" => {
+                filters.push(Filter::Keys(counted(args, option, CLAUSES_MAX)?.into_iter().map(Vec::from).collect::<BTreeSet<_>>().into()))
+            }
+            "FILTER" if verb == Verb::Aggregate => clauses.push(Clause::Filter(args.bytes("the expression")?)),
+            "FILTER" | "GEOFILTER" => {
+                let is_geo = option == "GEOFILTER";
+                let field = schema.require(args.bytes("the filter's field")?, Some(if is_geo { "GEO" } else { "NUMERIC" }))?;
+                let filter =
+                    if is_geo { Filter::Circle(field, Circle::parse(args)?) } else { parser::range(field, bound(args)?, bound(args)?) };
+                filters.push(if schema.fields[field].has("NOINDEX") { Filter::NONE } else { filter });
+            }
+            "LIMIT" => clauses.push(Clause::Limit(args.unsigned("the offset")? as usize, args.unsigned("the limit")? as usize)),
+            "SORTBY" if verb == Verb::Search => {
+                clauses.push(Clause::Sort(vec![args.bytes("the sort field")?, args.one_of(&["ASC", "DESC"]).unwrap_or("ASC").as_bytes()]));
+            }
+            "SORTBY" => {
+                clauses.push(Clause::Sort(counted(args, option, FIELDS_MAX)?));
+                if args.keyword("MAX") && !args.keyword("0") {
+                    clauses.push(Clause::Limit(0, args.unsigned("MAX")? as usize));
+                }
+            }
+            "GROUPBY" => {
+                let (keys, mut reducers) = (counted(args, option, FIELDS_MAX)?, Vec::new());
+                while args.keyword("REDUCE") {
+                    reducers.push(ReduceClause::parse(args)?);
+                    at_most(reducers.len(), FIELDS_MAX, "reducers")?;
+                }
+                self.level_4_feature =
+                    self.level_4_feature.or(reducers.iter().any(|each| each.reducer.needs_values()).then_some("this reducer"));
+                clauses.push(Clause::Group(keys, reducers));
+            }
+            "APPLY" => {
+                // Without an alias, the expression is its own name.
+                let (mut unaliased, expression) = (*args, args.bytes("the expression")?);
+                clauses.push(Clause::Apply(
+                    expression,
+                    if args.keyword("AS") { name(args, "an alias") } else { name(&mut unaliased, "an alias") }?,
+                ));
+            }
+            "NOCONTENT" => self.omits_content = true,
+            "RETURN" if args.keyword("0") => self.omits_content = true,
+            "LOAD" if args.keyword("*") => self.reverses_content = true,
+            "RETURN" | "LOAD" => {
+                self.reverses_content |= option == "RETURN";
+                clauses.push(Clause::Load(counted(args, option, 3 * FIELDS_MAX)?));
+            }
+            "HIGHLIGHT" => self.markup.parse_highlight(schema, args)?,
+            "SUMMARIZE" => self.markup.parse_summary(schema, args)?,
+            "SCORER" => self.scorer = Some(args.bytes("the scorer")?),
+            "WITHSCORES" | "ADDSCORES" => self.returns_scores = true,
+            "WITHCURSOR" => self.paging = Some(Paging::DEFAULT.parse(args)?),
+            "TIMEOUT" if args.keyword("0") => self.timeout_ms = Some(TIMEOUT_MS_MAX),
+            "TIMEOUT" => self.timeout_ms = Some(integer(args, option, 0..=TIMEOUT_MS_MAX)?),
+            "DD" => self.deletes_documents = true,
+            Plan::PARTIAL => {
+                let set = args.bytes("the partition set")?.try_into().map_err(|_| Error::syntax("invalid partition set"))?;
+                self.partial = Some(Partitions(set));
+            }
+            COUNT_TERMS => self.counts_terms = true,
+            CORPUS => {
+                let counts = args.bytes("the statistics")?.as_chunks().0.iter().take(2 + CLAUSES_MAX);
+                self.corpus = Some(Corpus::from_counts(counts.copied().map(u64::from_le_bytes)));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn bound(args: &mut Args<'_>) -> Result<(f64, bool)> {
+    let text = args.bytes("a FILTER bound")?;
+    let exclusive = text.strip_prefix(b"(");
+    Ok((number(&mut Args::new(&[exclusive.unwrap_or(text)]), "the bound")?, exclusive.is_some()))
+}
+
+impl Paging {
+    /// Redis's defaults. The idle time is also the maximum.
+    const DEFAULT: Paging = Paging { count: 1000, idle_ms: 300_000 };
+
+    /// Applies the `COUNT` and `MAXIDLE` options that are next. Zero keeps a value.
+    pub fn parse(mut self, args: &mut Args<'_>) -> Result<Paging> {
+        while let Some(option) = args.one_of(&["COUNT", "MAXIDLE"]) {
+            // redis-py sends the time with a fraction.
+            match (option, number(args, option)?) {
+                (_, ..0.0) => return Err(Error::syntax(format!("{option} must not be negative"))),
+                (_, ..1.0) => {}
+                ("COUNT", count) => self.count = count as usize,
+                (_, idle_ms) => self.idle_ms = (idle_ms as u64).min(Paging::DEFAULT.idle_ms),
+            }
+        }
+        Ok(self)
+    }
+}

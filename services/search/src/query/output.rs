@@ -1,0 +1,148 @@
+//! Runs the steps that remain after the merge, and shapes the result for the reply.
+
+use super::partial::{check_size, push_sort_key};
+use super::plan::{Collector, Step};
+use super::row::{Budget, Cell, Row};
+use crate::args::at_most;
+use crate::index::documents::items;
+use crate::limits::ROWS_MAX;
+use crate::{Partial, Plan, Verb};
+use store::{Result, Value};
+
+/// A complete result.
+#[derive(Debug, PartialEq)]
+pub struct Output {
+    /// The number of documents or groups before any limit.
+    pub total: u64,
+    /// The requested page.
+    pub hits: Vec<Hit>,
+}
+
+/// A returned document or group.
+#[derive(Debug, PartialEq)]
+pub struct Hit {
+    /// Empty for a group.
+    pub key: Vec<u8>,
+    /// Names and values. Only an aggregation has missing values.
+    pub fields: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+/// An [`Output`] with scores and lists.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Page {
+    pub total: u64,
+    pub records: Vec<Record>,
+}
+
+/// A [`Hit`] with a score and lists.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Record {
+    pub key: Vec<u8>,
+    /// Present with `WITHSCORES`.
+    pub score: Option<f64>,
+    pub fields: Vec<(Vec<u8>, Value)>,
+}
+
+impl Partial {
+    /// Runs the rest of the pipeline on the merged result.
+    pub fn finish(self, plan: &Plan) -> Result<Output> {
+        let (total, rows) = self.run_steps(plan)?;
+        let hit = |mut row: Row| Hit { key: std::mem::take(&mut row.key), fields: fields(plan, row, |cell| cell.text().map(Vec::from)) };
+        Ok(Output { total, hits: rows.into_iter().map(hit).collect() })
+    }
+
+    /// Like [`Partial::finish`].
+    #[doc(hidden)]
+    pub fn into_page(self, plan: &Plan) -> Result<Page> {
+        let (total, rows) = self.run_steps(plan)?;
+        let value = |cell: Cell<Vec<u8>>| match cell {
+            Cell::Bytes(bytes) => Value::Bytes(bytes),
+            Cell::List(list) => items(&list).map(Vec::from).collect(),
+            other => other.text().map(Vec::from).into(),
+        };
+        let record = |mut row: Row| Record {
+            key: std::mem::take(&mut row.key),
+            score: plan.score_column.and_then(|column| row.cells[column].number()),
+            fields: fields(plan, row, value),
+        };
+        Ok(Page { total, records: rows.into_iter().map(record).collect() })
+    }
+
+    fn run_steps(self, plan: &Plan) -> Result<(u64, Vec<Row>)> {
+        let (mut total, budget) = (self.total, &mut Budget::default());
+        let mut rows = match &plan.collector {
+            Collector::Groups(by) => by.reduce(self, budget)?,
+            Collector::Top(..) => self.rows.into_values().collect(),
+            Collector::Corpus => Vec::new(),
+        };
+        if plan.query.knn.is_some() || matches!(plan.collector, Collector::Groups(_)) {
+            total = rows.len() as u64;
+        }
+        // The steps run without a pause, so together they get the budget of a few passes over the largest result.
+        let (mut visited, mut added_bytes) = (0, 0);
+        for step in &plan.steps {
+            visited += if matches!(step, Step::Row(_)) { 0 } else { rows.len() };
+            at_most(visited, 4 * ROWS_MAX, "rows in all steps of a pipeline")?;
+            match step {
+                Step::Limit { offset, count } => rows = rows.into_iter().skip(*offset).take(*count).collect(),
+                Step::Sort(order) => {
+                    let mut keyed = Vec::with_capacity(rows.len());
+                    for row in rows {
+                        let mut key = Vec::new();
+                        push_sort_key(order, |column| Ok(row.cells[column].map(|bytes| bytes)), &mut key)?;
+                        added_bytes += key.len();
+                        check_size(added_bytes)?;
+                        keyed.push((key, row));
+                    }
+                    keyed.sort_by(|a, b| a.0.cmp(&b.0));
+                    rows = keyed.into_iter().map(|(_, row)| row).collect();
+                }
+                Step::Group(by) => {
+                    let mut groups = Partial::default();
+                    for (position, row) in rows.iter().enumerate() {
+                        by.accumulate(&mut groups, |column| Ok(row.cells[column].map(|bytes| bytes)), position, budget)?;
+                    }
+                    rows = by.reduce(groups, budget)?;
+                    total = rows.len() as u64;
+                }
+                Step::Row(step) => {
+                    for mut row in std::mem::take(&mut rows) {
+                        if step.run(&mut row, &mut added_bytes, budget)? {
+                            rows.push(row);
+                        } else {
+                            total -= 1;
+                        }
+                    }
+                }
+            }
+        }
+        check_size(rows.len() * plan.names.iter().flatten().map(String::len).sum::<usize>())?;
+        Ok((total, rows))
+    }
+}
+
+/// The returned columns of a row, then the rest of its content.
+fn fields<T>(plan: &Plan, row: Row, convert: impl Fn(Cell<Vec<u8>>) -> T) -> Vec<(Vec<u8>, T)> {
+    let columns = plan.names.iter().zip(row.cells).filter(|(_, cell)| plan.verb == Verb::Aggregate || !matches!(cell, Cell::Missing));
+    let columns = columns.filter_map(|(name, cell)| Some((name.clone()?.into_bytes(), cell)));
+    let is_shadowed = |field: &[u8]| plan.names.iter().flatten().any(|name| name.as_bytes() == field);
+    let content = row.content.into_iter().filter(|(name, _)| !is_shadowed(name)).map(|(name, value)| (name, Cell::Bytes(value)));
+    columns.chain(content).map(|(name, cell)| (name, convert(cell))).collect()
+}
+
+impl Record {
+    /// The estimated memory.
+    pub fn bytes(&self) -> usize {
+        fn bytes_of(value: &Value) -> usize {
+            match value {
+                Value::Bytes(bytes) => bytes.capacity(),
+                Value::Array(items) => items.iter().map(|item| size_of::<Value>() + bytes_of(item)).sum(),
+                _ => 0,
+            }
+        }
+        let fields = self.fields.iter().map(|(name, value)| name.len() + bytes_of(value));
+        size_of::<Record>() + self.key.len() + self.fields.capacity() * size_of::<(Vec<u8>, Value)>() + fields.sum::<usize>()
+    }
+}
