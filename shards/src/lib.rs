@@ -60,3 +60,5 @@ pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use slot::Slot;
 pub use storage::arena::Prefaulter;
 pub use storage::table::TableStats;
+#[doc(hidden)]
+pub use value::json;

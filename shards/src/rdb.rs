@@ -253,6 +253,11 @@ pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), Rdb
     Ok((value_type, packed.into()))
 }
 
+/// Whether a payload may hold a module value. O(1).
+pub(crate) fn is_module_value(payload: &[u8]) -> bool {
+    matches!(payload, [TYPE_MODULE | structure::OPCODE_KEY_METADATA, ..])
+}
+
 /// Decodes a collection, which must consume all of `encoded`.
 fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let (kind, form) = collection::form_of(number, family)?;

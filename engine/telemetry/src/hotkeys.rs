@@ -232,8 +232,8 @@ impl KeyStats {
     pub fn biggest(&self, shard: &Shard, now: u64, count_max: usize) -> Vec<BigKey> {
         let describe = |SizedKey { db, key, .. }: &SizedKey| {
             let hashed = shard.key(key);
-            let (inspected, found) = shard.inspect(*db, &hashed, now).zip(shard.peek(*db, &hashed, now))?;
-            Some(BigKey { db: *db, key: key.clone(), bytes: inspected.memory_bytes, kind: found.kind.name() })
+            let (inspected, kind) = shard.inspect(*db, &hashed, now).zip(shard.type_name(*db, &hashed, now))?;
+            Some(BigKey { db: *db, key: key.clone(), bytes: inspected.memory_bytes, kind })
         };
         let mut biggest: Vec<BigKey> = self.big.iter().filter_map(describe).collect();
         biggest.sort_by_key(|big| std::cmp::Reverse(big.bytes));

@@ -29,6 +29,8 @@ const CHEAP: &str = "
     MSET {a}s abc {b}s abd; MGET {a}s {b}set; EXISTS {a}set {b}set; TOUCH {a}set {b}set; DEL {a}old1 {b}none; UNLINK {a}old2 {b}none
     MSETNX {a}text 1 {b}set 2; MSETEX 2 {a}old3 1 {b}old3 2 XX KEEPTTL; LCS {a}s {b}s; LCS {a}set {b}s; BITOP AND {b}text {a}s {b}s
     PFCOUNT {a}none {b}set; PFADD {b}hll x y; PFMERGE {a}hll {b}hll; PFCOUNT {a}hll {b}hll
+    JSON.MSET {a}doc $ [1] {b}doc $ [2] {a}doc $[0] 3; JSON.MSET {a}doc $[0] 4 {b}doc $[1] 5; JSON.MSET {a}doc $ 6 {b}set $ 7
+    JSON.MGET {b}doc {a}set {a}doc {b}none $[0]; JSON.MGET {a}doc {b}doc $[
     RENAMENX {a}set {b}set; RENAMENX {a}text {b}s; COPY {a}zset {b}zset; COPY {a}s {b}old4 REPLACE; RENAME {b}s {a}old4
     RENAME {a}list {b}list; RENAME {a}stream {b}stream; LRANGE {b}list 0 2; XINFO GROUPS {b}stream
     RENAME {a}set {b}set; RENAMENX {a}zset {b}moved; RENAME {a}hashm7 {b}hashm7; ZPOPMAX {b}moved; HDEL {b}hashm7 9

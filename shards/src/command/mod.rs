@@ -9,6 +9,8 @@
 pub mod bits;
 pub mod blocking;
 #[doc(hidden)]
+pub mod categories;
+#[doc(hidden)]
 pub mod changes;
 pub mod counters;
 pub mod dump;
@@ -22,6 +24,7 @@ pub mod hashes;
 pub mod help;
 pub mod hyperloglog;
 pub mod introspect;
+mod json;
 pub mod keys;
 pub mod lcs;
 pub mod lists;

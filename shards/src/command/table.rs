@@ -10,6 +10,7 @@ mod connection;
 mod geo;
 mod hashes;
 mod hyperloglog;
+mod json;
 mod keys;
 mod lists;
 mod namespaces;
@@ -42,6 +43,7 @@ const GROUPS: &[Group] = &[
     geo::GROUP,
     hashes::GROUP,
     hyperloglog::GROUP,
+    json::GROUP,
     keys::GROUP,
     lists::GROUP,
     namespaces::GROUP,

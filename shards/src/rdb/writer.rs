@@ -75,7 +75,7 @@ impl<W: Write> Writer<W> {
         self.key(value.value_type(), key, value.packed(), expires_at_ms)
     }
 
-    fn key(&mut self, value_type: Type, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
+    pub(crate) fn key(&mut self, value_type: Type, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
         if let Some(at_ms) = expires_at_ms {
             self.buffer.push(OPCODE_EXPIRE_MS);
             self.buffer.extend_from_slice(&at_ms.to_le_bytes());

@@ -6,6 +6,7 @@
 //!
 //! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their type use neither.
 
+pub mod json;
 #[cfg(test)]
 pub(crate) mod samples;
 pub(crate) mod string;
@@ -89,6 +90,7 @@ value_types! { $
     SortedSet => crate::collection::sorted_set::SortedSetType,
     Stream => crate::collection::stream::StreamType,
     String => crate::value::string::StringType,
+    Json => crate::value::json::JsonType,
     #[cfg(test)] Samples => crate::value::samples::SamplesType,
 }
 
@@ -378,6 +380,12 @@ impl Shard {
     /// The value of a live key, without side effects.
     pub(crate) fn stored(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Stored<'_>> {
         self.live_record(db, key, now).map(|record| Stored { shard: self, record, now })
+    }
+
+    /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension types.
+    #[doc(hidden)]
+    pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
+        self.stored(db, key, now).map(|value| value.value_type().name())
     }
 
     /// Stores a validated packed value, in the large form if it exceeds the pack limits.

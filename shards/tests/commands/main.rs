@@ -125,3 +125,8 @@ fn streams() {
 fn geospatial() {
     script::check(include_str!("scripts/geo.script"));
 }
+
+#[test]
+fn json() {
+    script::check(include_str!("scripts/json.script"));
+}

@@ -282,8 +282,12 @@ impl SplitPlan {
 /// Appends the arguments before the first key, then those that belong to `keys`.
 fn select_arguments(spec: &Command, (head, tail): (&[Span], &[Span]), keys: &[PlannedKey], out: &mut Vec<Span>) {
     out.extend_from_slice(head);
-    if let Keys::Range { step: 1, .. } = spec.keys {
+    if let Keys::Range { step: 1, last, .. } = spec.keys {
         out.extend(keys.iter().map(|key| key.span));
+        if last < -1 {
+            // Every part gets the arguments after the keys.
+            out.extend_from_slice(&tail[tail.len() + 1 - usize::from(last.unsigned_abs())..]);
+        }
     } else if let Keys::Range { step, .. } = spec.keys {
         for key in keys {
             tail[key.position as usize * step as usize..][..step as usize].iter().for_each(|span| out.push(*span));

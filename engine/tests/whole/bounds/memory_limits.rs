@@ -143,6 +143,7 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
         &["RPUSH k# a b c"],
         &["LPOP k#", "RPOP k#", "BLPOP k# 1", "BRPOP k# 1", "LMPOP 1 k# LEFT", "BLMPOP 1 1 k# LEFT", "LREM k# 0 a", "LTRIM k# 0 0"],
     ),
+    (&["JSON.SET k# $ [1,2]"], &["JSON.DEL k# $[0]", "JSON.FORGET k#", "JSON.CLEAR k#", "JSON.ARRPOP k#", "JSON.ARRTRIM k# $ 0 0"]),
     (&["SADD k# a b"], &["SPOP k#", "SREM k# a", "SMOVE k# % a"]),
     (&["HSET k# a 1 b 2"], &["HDEL k# a", "HGETDEL k# FIELDS 1 a", "HGETEX k# EX 900 FIELDS 1 a", "HPERSIST k# FIELDS 1 a"]),
     (

@@ -137,7 +137,6 @@ impl Row {
     }
 
     /// Declares the feature level of a write that older members cannot replay.
-    #[allow(dead_code, reason = "no data command is newer than the oldest level")]
     pub(super) const fn level(mut self, level: FeatureLevel) -> Row {
         self.properties.level = level;
         self

@@ -1,0 +1,120 @@
+//! Evaluates the conditions in `[?(...)]`.
+
+use super::{Budget, Segment, select};
+use crate::value::json::{Document, Error, Value};
+use regex_lite::{Regex, RegexBuilder};
+use std::cmp::Ordering;
+
+#[derive(Clone, Debug)]
+pub(super) enum Filter {
+    Any(Vec<Filter>),
+    All(Vec<Filter>),
+    Not(Box<Filter>),
+    Exists(Query),
+    Equals(Operand, Operand),
+    /// Two numbers, strings or booleans whose order passes the test.
+    Ordered(Operand, Operand, fn(Ordering) -> bool),
+    Matches(Operand, Pattern),
+    /// The pattern comes from the document. An invalid one matches nothing.
+    MatchesQuery(Operand, Operand),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Query {
+    /// Whether it starts at `@` and not at `$`.
+    pub(super) is_relative: bool,
+    pub(super) segments: Vec<Segment>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Operand {
+    Literal(Document),
+    Query(Query),
+}
+
+impl Filter {
+    pub(super) fn accepts(&self, current: Value<'_>, root: Value<'_>, budget: &mut Budget) -> Result<bool, Error> {
+        budget.spend(1)?;
+        match self {
+            Filter::Any(filters) | Filter::All(filters) => {
+                let decisive = matches!(self, Filter::Any(_));
+                for filter in filters {
+                    if filter.accepts(current, root, budget)? == decisive {
+                        return Ok(decisive);
+                    }
+                }
+                Ok(!decisive)
+            }
+            Filter::Not(filter) => Ok(!filter.accepts(current, root, budget)?),
+            Filter::Exists(query) => Ok(!query.select(current, root, budget)?.is_empty()),
+            Filter::Equals(left, right) => match left.value(current, root, budget)?.zip(right.value(current, root, budget)?) {
+                Some((left, right)) => left.equals(right, false, budget),
+                None => Ok(false),
+            },
+            Filter::Ordered(left, right, test) => match left.value(current, root, budget)?.zip(right.value(current, root, budget)?) {
+                Some((left, right)) => Ok(order(left, right, budget)?.is_some_and(test)),
+                None => Ok(false),
+            },
+            Filter::Matches(text, pattern) => pattern.is_found_in(text.value(current, root, budget)?, budget),
+            Filter::MatchesQuery(text, pattern) => {
+                let Some(pattern) = pattern.value(current, root, budget)?.and_then(Value::as_string) else { return Ok(false) };
+                budget.spend(COMPILE_STEPS + pattern.len())?;
+                let text = text.value(current, root, budget)?;
+                Pattern::compile(pattern).map_or(Ok(false), |pattern| pattern.is_found_in(text, budget))
+            }
+        }
+    }
+}
+
+fn order(left: Value<'_>, right: Value<'_>, budget: &mut Budget) -> Result<Option<Ordering>, Error> {
+    if let Some((left, right)) = left.as_number().zip(right.as_number()) {
+        budget.spend_on(4 * (left.0.len() + right.0.len()))?;
+        return Ok(Some(left.compare(right)));
+    }
+    budget.spend_on(left.text().len().min(right.text().len()))?;
+    Ok((left.kind() == right.kind() && !left.tag().is_container()).then(|| left.text().cmp(right.text())))
+}
+
+impl Query {
+    fn select<'a>(&self, current: Value<'a>, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
+        select(&self.segments, if self.is_relative { current } else { root }, root, budget)
+    }
+}
+
+impl Operand {
+    /// `None` unless there is exactly one value.
+    fn value<'a>(&'a self, current: Value<'a>, root: Value<'a>, budget: &mut Budget) -> Result<Option<Value<'a>>, Error> {
+        match self {
+            Operand::Literal(document) => Ok(Some(document.root())),
+            Operand::Query(query) => {
+                query.select(current, root, budget).map(|values| values.first().copied().filter(|_| values.len() == 1))
+            }
+        }
+    }
+}
+
+const COMPILE_STEPS: usize = 200;
+
+/// A regular expression. A search takes time proportional to the text times the compiled size.
+#[derive(Clone, Debug)]
+pub(super) struct Pattern {
+    regex: Regex,
+    /// An upper bound of the compiled size.
+    size_kib: usize,
+}
+
+impl Pattern {
+    /// `None` if it is invalid, or needs more than 32 KiB.
+    pub(super) fn compile(text: &[u8]) -> Option<Pattern> {
+        let text = str::from_utf8(text).ok().filter(|text| text.len() <= super::parse::PATH_BYTES_MAX)?;
+        // The library does not report the size, but it enforces a limit.
+        let compile = |size_kib: usize| RegexBuilder::new(text).size_limit(size_kib << 10).build().ok();
+        [1, 4, 32].into_iter().find_map(|size_kib| Some(Pattern { regex: compile(size_kib)?, size_kib }))
+    }
+
+    fn is_found_in(&self, value: Option<Value<'_>>, budget: &mut Budget) -> Result<bool, Error> {
+        let Some(text) = value.and_then(Value::as_string) else { return Ok(false) };
+        budget.spend((text.len() + 1) * self.size_kib)?;
+        Ok(str::from_utf8(text).is_ok_and(|text| self.regex.is_match(text)))
+    }
+}
