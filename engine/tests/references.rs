@@ -3,7 +3,7 @@
 use config::catalog::descriptions;
 use config::namespaces::FIELDS;
 use config::redis_conf::directives::{UNSUPPORTED, without_effect};
-use shards::command::{COMMANDS_BY_NUMBER, Category};
+use shards::command::{COMMANDS_BY_NUMBER, categories};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -40,7 +40,7 @@ fn commands_page_is_current() {
     // A container is listed only if it can run without a subcommand.
     for command in COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty() || command.takes(1)) {
         let usage = format!("{} {}", command.full_name.replace('|', " ").to_uppercase(), command.syntax);
-        let row = [code(usage.trim_end()), command.summary.to_owned(), code_list(command.categories_all().iter().map(Category::name))];
+        let row = [code(usage.trim_end()), command.summary.to_owned(), code_list(categories::of(command))];
         groups.entry(command.group).or_default().insert(command.full_name, row);
     }
     let mut body = "See also the [differences from Redis](../compatibility.md).\n".to_owned();

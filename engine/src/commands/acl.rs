@@ -7,7 +7,7 @@ use base::request::Request;
 use config::settings::Settings;
 use netio::Kernel;
 use shards::acl::Permissions;
-use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, categories, errors, resolve};
 use shards::number;
 use shards::wal::FeatureLevel;
 use shards::wire::{Args, Reply};
@@ -206,6 +206,13 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
     if users.iter().any(|user| user.passwords.keys().any(auth::Password::is_scram)) {
         return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
     }
+    let names_json = |rule: &[u8]| {
+        let name = rule.strip_prefix(b"(").unwrap_or(rule);
+        matches!(name, [b'+' | b'-', name @ ..] if name.starts_with(b"@json") || name.starts_with(b"json."))
+    };
+    if users.records(None).values().any(|line| line.split(|byte| *byte == b' ').any(names_json)) {
+        return Err(format!("a rule for JSON commands {UPGRADE}").into_bytes());
+    }
     match users.unknown_namespaces().first() {
         Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
         None => Ok(()),
@@ -269,15 +276,15 @@ pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request
     let mut reply = Reply::new(out, request.proto);
     match args.len() {
         2 => {
-            reply.array(Category::ALL.len());
-            Category::ALL.iter().for_each(|category| reply.bulk(category.name().as_bytes()));
+            reply.array(categories::names().count());
+            categories::names().for_each(|category| reply.bulk(category.as_bytes()));
         }
         3 => {
-            let Some(category) = Category::named(args.get(2)) else {
+            let Some(category) = categories::find(args.get(2)) else {
                 let name = &args.get(2)[..args.get(2).len().min(128)];
                 return reply.error_bytes(&[b"ERR Unknown category '", name, b"'"].concat());
             };
-            let listed = || COMMANDS_BY_NUMBER.iter().filter(|command| command.categories_all().has(category));
+            let listed = || COMMANDS_BY_NUMBER.iter().filter(|command| categories::contains(category, command));
             reply.array(listed().count());
             listed().for_each(|command| reply.bulk(command.full_name.as_bytes()));
         }

@@ -1,6 +1,6 @@
 //! `INFO`: the standard Redis sections, plus `engine` and `cores`.
 //!
-//! Fields for features that do not exist here, such as forks and modules, have the value that Redis reports when they are unused.
+//! Fields for features that do not exist here, such as forks, have the value that Redis reports when they are unused.
 
 use crate::cluster::report as cluster_report;
 use crate::commands::memory::Usage;
@@ -129,6 +129,7 @@ impl View {
             "stats" => self.write_stats(ctx, text),
             "replication" => self.write_replication(ctx, text),
             "cpu" => write_cpu(text),
+            "modules" => super::module::write_info(text),
             "commandstats" => self.write_commandstats(text),
             "errorstats" => self.write_errorstats(text),
             "latencystats" => self.write_latencystats(&ctx.settings().latency_percentiles, text),

@@ -624,7 +624,7 @@ fn server_commands() {
         a> DEBUG DIGEST
         = +0000000000000000000000000000000000000000
         a> MODULE LIST
-        = []
+        = [["name" "search" "ver" :80000 "path" "" "args" []] ["name" "ReJSON" "ver" :80000 "path" "" "args" []]]
         a> ACL WHOAMI
         = "default"
         a> ACL LIST

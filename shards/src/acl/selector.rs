@@ -7,7 +7,7 @@ use super::{BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, c
 use crate::Db;
 use crate::command::spec::KeyAccesses;
 use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
-use crate::command::{Category, Flags, KeyAccess, keys_with_access};
+use crate::command::{Flags, KeyAccess, categories, keys_with_access};
 use crate::glob;
 use crate::stores::{self, KeyRange, ServiceCommand};
 use crate::wire::Args;
@@ -157,10 +157,10 @@ impl Selector {
     }
 
     fn put_category(&mut self, name: &[u8], allow: bool) -> Result<(), BadRule> {
-        let category = Category::named(name).ok_or(UNKNOWN_COMMAND)?;
-        self.record_rule(&format!("@{}", category.name()), allow);
+        let category = categories::find(name).ok_or(UNKNOWN_COMMAND)?;
+        self.record_rule(&format!("@{category}"), allow);
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
-            if command.categories_all().has(category) {
+            if categories::contains(category, command) {
                 self.put(number as u16, allow);
             }
         }

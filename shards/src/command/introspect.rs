@@ -5,7 +5,7 @@
 use super::spec::{Command, Flags, KeyAccess, KeyAccesses, KeySpec, Keys};
 use super::syntax::{self, Argument, ArgumentKind};
 use super::table::{self, COMMANDS};
-use super::{Category, keys_of};
+use super::{categories, keys_of};
 use crate::glob;
 use crate::number;
 use crate::wire::{Args, Reply};
@@ -60,8 +60,8 @@ pub fn list(args: Args<'_>, reply: &mut Reply<'_>) {
         2 => with_subcommands().collect(),
         5 if is(2, "filterby") && is(3, "module") => Vec::new(),
         5 if is(2, "filterby") && is(3, "aclcat") => {
-            let category = Category::named(args.get(4));
-            with_subcommands().filter(|command| category.is_some_and(|category| command.categories_all().has(category))).collect()
+            let category = categories::find(args.get(4));
+            with_subcommands().filter(|command| category.is_some_and(|category| categories::contains(category, command))).collect()
         }
         5 if is(2, "filterby") && is(3, "pattern") => {
             with_subcommands().filter(|command| glob::matches_in_any_case(args.get(4), command.full_name.as_bytes())).collect()
@@ -168,10 +168,9 @@ fn write_info(command: &Command, reply: &mut Reply<'_>) {
     for position in [first, last, step] {
         reply.integer(i64::from(position));
     }
-    let categories = command.categories_all();
-    reply.set(categories.iter().count());
-    for category in categories.iter() {
-        reply.status(&format!("@{}", category.name()));
+    reply.set(categories::of(command).count());
+    for category in categories::of(command) {
+        reply.status(&format!("@{category}"));
     }
     reply.set(command.tips.len());
     for tip in command.tips {
