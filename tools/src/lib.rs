@@ -15,6 +15,7 @@ pub mod export;
 pub mod import;
 pub mod integrity;
 mod progress;
+mod value;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

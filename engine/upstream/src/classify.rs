@@ -70,6 +70,7 @@ fn is_unreadable_replacement(args: Args<'_>) -> bool {
     args.len() > 4
         && args.get(0).eq_ignore_ascii_case(b"RESTORE")
         && args.iter_from(4).any(|word| word.eq_ignore_ascii_case(b"REPLACE"))
+        && shards::json::Document::from_dump(args.get(3)).is_none()
         && rdb::decode(args.get(3)).is_err()
 }
 
@@ -128,7 +129,7 @@ mod tests {
             (&[b"RESTORE", b"k", b"0", b"rubbish", b"REPLACE"], "Remove([107])"),
             (&[b"CONFIG", b"SET", b"port", b"1"], "Unusable(\"not a replayable write\")"),
             (&[b"SHUTDOWN"], "Unusable(\"not a replayable write\")"),
-            (&[b"JSON.SET", b"k"], "Unusable(\"unsupported command\")"),
+            (&[b"BF.ADD", b"k"], "Unusable(\"unsupported command\")"),
             (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),
         ] {
             assert_eq!(classify(words), wanted);

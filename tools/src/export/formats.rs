@@ -3,12 +3,14 @@
 //! A record is base64-encoded as a whole if any part is binary or, in CSV, could run as a spreadsheet formula.
 
 use crate::ToolError;
+use crate::value::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
 use shards::Kind;
-use shards::rdb::{Dialect, Item, Reader, Value, Writer};
+use shards::rdb::{Dialect, Item, Reader, Writer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -74,7 +76,7 @@ impl Encoding {
                     all
                 }
                 Value::Collection(value) => value.elements().all(is_text),
-                Value::Other(_) => true,
+                Value::Json(_) | Value::Other(_) => true,
             };
         if all { Encoding::Text } else { Encoding::Base64 }
     }
@@ -95,7 +97,7 @@ impl Encoding {
 }
 
 /// A value as JSON. Lists and sets are arrays, hashes are objects, sorted sets are `[member, score]` pairs (with `"inf"` and `"-inf"`
-/// as strings), and streams are `[id, [field, value, ...]]` pairs.
+/// as strings), and streams are `[id, [field, value, ...]]` pairs. A document is itself, or a string if it is base64-encoded.
 struct Shown<'a> {
     value: &'a Value<'a>,
     encoding: Encoding,
@@ -118,6 +120,12 @@ impl Serialize for Shown<'_> {
                     serializer.collect_seq(entries)
                 }
                 Kind::List | Kind::Set | Kind::String => serializer.collect_seq(value.elements().map(|element| encoding.put(element))),
+            },
+            Value::Json(document) => match encoding {
+                Encoding::Text => {
+                    RawValue::from_string(document.root().to_json()).map_err(serde::ser::Error::custom)?.serialize(serializer)
+                }
+                Encoding::Base64 => serializer.serialize_str(&STANDARD.encode(document.root().to_json())),
             },
             Value::Other(_) => serializer.serialize_none(),
         }
@@ -149,6 +157,7 @@ impl<'a> Record<'a> {
                 Kind::Stream => "stream",
                 Kind::String => "string",
             },
+            Value::Json(_) => "json",
             Value::Other(kind) => kind.name(),
         };
         let dump = match value {
@@ -166,6 +175,7 @@ impl<'a> Record<'a> {
     fn cells(&self, key: &[u8]) -> io::Result<[String; 2]> {
         let value = match self.value.value {
             Value::String(value) => self.encoding.put(value).into_owned(),
+            Value::Json(document) if self.encoding == Encoding::Base64 => STANDARD.encode(document.root().to_json()),
             _ => serde_json::to_string(&self.value)?,
         };
         Ok([self.encoding.put(key).into_owned(), value])
@@ -254,6 +264,7 @@ impl Sink {
             Sink::Rdb(writer) => match value {
                 Value::String(value) => writer.string(key, value, expires_at_ms),
                 Value::Collection(value) => writer.collection(key, value, expires_at_ms),
+                Value::Json(document) => document.write_rdb(writer, key, expires_at_ms),
                 Value::Other(_) => Ok(()),
             },
             Sink::Jsonl(output) => {
@@ -361,7 +372,7 @@ mod tests {
         for (body, value, rest) in cases {
             let mut payload = [body, &9u16.to_le_bytes()].concat();
             payload.extend_from_slice(&shards::rdb::crc64(&payload).to_le_bytes());
-            let decoded = shards::rdb::decode(&payload).unwrap();
+            let decoded = crate::value::Decoded::of(&payload).unwrap();
             let (encoding, kind) = rest.split_once(',').unwrap();
             let key = if encoding == "text" { "k" } else { "aw==" };
             assert_eq!(

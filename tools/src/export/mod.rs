@@ -9,11 +9,12 @@ use super::import::probe::scan_page;
 use super::import::report::columns;
 use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, conclude, now_ms};
+use crate::value::{Decoded, Value};
 use clap::Args;
 use client::TlsOptions;
 use config::args::human_bytes;
 use formats::{Format, Sink, count_again};
-use shards::rdb::{self, Dialect, Value};
+use shards::rdb::{self, Dialect};
 use shards::wire::put_request;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -376,8 +377,10 @@ impl Export {
                 // The payload of an unsupported type fails to decode, and the key is skipped.
                 let written = match reading {
                     Reading::Get => Some(self.sink.value(db, key, &Value::String(&value), expires_at_ms)),
-                    Reading::Dump => rdb::decode(&value).ok().map(|decoded| {
-                        if let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(&decoded.collection()?)) {
+                    Reading::Dump => Decoded::of(&value).map(|decoded| {
+                        if let Value::Collection(collection) = decoded.value()
+                            && let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(&collection))
+                        {
                             eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
                             self.caveat = None;
                         }

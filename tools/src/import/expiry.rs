@@ -7,10 +7,11 @@
 use super::Import;
 use super::commands::is_script;
 use super::probe::{Scan, query, select};
+use crate::value::{Entry, Value};
 use crate::{ToolError, now_ms};
 use serde::{Deserialize, Serialize};
 use shards::number::parse_i64;
-use shards::rdb::{self, Entry, Value};
+use shards::rdb;
 use shards::wire::Args;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -154,7 +155,7 @@ impl Import {
             return Ok(());
         }
         let suspended = self.suspend_fields(db, &value);
-        let value = suspended.as_ref().map_or(value, rdb::Decoded::value);
+        let value = suspended.as_ref().map_or(value, |hash| hash.value().into());
         self.pipeline.store(db, key, &value, expires_at_ms, replace, &mut self.position.tally)
     }
 
@@ -170,7 +171,7 @@ impl Import {
             replay_arguments(original).filter(|_| self.live || name == b"XADD").unwrap_or_else(|| original.iter_from(0).collect());
         if name.starts_with(b"RESTORE")
             && let Ok(value) = rdb::decode(args[3])
-            && let Some(hash) = self.suspend_fields(db, &value.value())
+            && let Some(hash) = self.suspend_fields(db, &value.value().into())
         {
             payload = Vec::new();
             hash.collection().expect("a hash").encode(&mut payload);

@@ -16,6 +16,7 @@ mod verify_files;
 use super::export::formats::Format;
 use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, conclude};
+use crate::value::{Entry, Value, document_of};
 use checkpoint::{Position, PositionFile};
 use clap::{Args, ValueEnum};
 use client::{TlsConfig, TlsOptions};
@@ -23,7 +24,7 @@ use commands::{Commands, Replay};
 use files::Parts;
 use pipeline::Pipeline;
 use probe::{ExpiryRules, Scan};
-use shards::rdb::{Entry, Item, Reader, Value};
+use shards::rdb::{self, Item, Reader};
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::File;
@@ -406,12 +407,15 @@ impl Import {
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
             Item::ModuleData => tally.skip("module data", "modules are not supported"),
-            Item::Key(Entry { db, value: Value::Other(kind), .. }) => {
+            Item::Key(rdb::Entry { db, value: rdb::Value::Other(kind), expires_at_ms, .. }) => {
+                if let Some((key, document)) = document_of(reader) {
+                    return self.store(Entry { db, key, value: Value::Json(&document), expires_at_ms }, self.replace).map(|()| true);
+                }
                 let counts = tally.db(db);
                 (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
                 tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
             }
-            Item::Key(entry) => self.store(entry, self.replace)?,
+            Item::Key(entry) => self.store(entry.into(), self.replace)?,
             Item::End => return Ok(false),
         }
         Ok(true)

@@ -2,10 +2,10 @@
 
 use super::report::Tally;
 use crate::ToolError;
-use shards::rdb::Value;
+use crate::value::Value;
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
-use upstream::{Answer, Peer, put_store};
+use upstream::{Answer, Peer};
 
 /// A batch is sent when it reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -61,7 +61,7 @@ impl Pipeline {
         if let Value::Other(_) = value {
             return Ok(());
         }
-        put_store(&mut self.buffer, key, value, expires_at_ms, replace);
+        value.put_store(&mut self.buffer, key, expires_at_ms, replace);
         self.sent(Sent::Key(db), tally)
     }
 

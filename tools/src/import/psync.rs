@@ -7,9 +7,10 @@ use super::commands::Commands;
 use super::probe::{Scan, query, select};
 use super::verify::{KeyState, Verdict};
 use super::{Import, ImportOptions};
+use crate::value::{Decoded, Entry};
 use crate::{Outcome, Stop, ToolError};
 use client::{Stream, TlsConfig};
-use shards::rdb::{self, Entry, Reader};
+use shards::rdb::Reader;
 use shards::wire::put_request;
 use std::collections::HashSet;
 use std::io::{BufReader, Write};
@@ -317,7 +318,7 @@ impl Live<'_> {
     fn copy_again(&mut self, db: u32, key: &[u8]) -> Result<(), ToolError> {
         let replies = (self.control.call(&[b"DUMP", key])?, self.control.call(&[b"PEXPIRETIME", key])?);
         if let (Answer::Bulk(payload), Answer::Integer(at_ms @ -1..)) = replies
-            && let Ok(value) = rdb::decode(&payload)
+            && let Some(value) = Decoded::of(&payload)
             && self.catch_up(&[key.to_vec()])?
             && self.unchanged.remove(key)
         {

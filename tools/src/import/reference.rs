@@ -7,13 +7,13 @@ use super::commands::{Replay, is_script, request, with_args};
 use super::expiry::TimeArgument;
 use super::verify::{KeyState, hash};
 use crate::ToolError;
+use crate::value::{Decoded, Entry};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
-use shards::rdb::{self, Entry};
 use shards::shard::Cursor;
 use shards::wire::{Args, Proto, Reply};
 use shards::{Db, KeySeed, Shard, ShardConfig};
 use std::collections::HashSet;
-use upstream::{put_store, replay_arguments};
+use upstream::replay_arguments;
 
 /// Roughly how many input bytes are replayed.
 const SAMPLE_BYTES: u64 = 128 * 1024 * 1024;
@@ -46,7 +46,7 @@ impl Reference {
     pub(super) fn store(&mut self, entry: &Entry<'_>) -> Result<(), ToolError> {
         if self.samples(entry.key) {
             let mut raw = Vec::new();
-            put_store(&mut raw, entry.key, &entry.value, entry.expires_at_ms, true);
+            entry.value.put_store(&mut raw, entry.key, entry.expires_at_ms, true);
             self.call(entry.db, &raw)?;
         }
         Ok(())
@@ -77,7 +77,7 @@ impl Reference {
         let expires_at_ms = found.deadline.map(|at| at.0);
         let reply = self.call(db, &request(&[b"DUMP", key])).ok()?;
         let payload = reply.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")?;
-        Some(KeyState::of(&rdb::decode(payload).ok()?.value(), expires_at_ms))
+        Some(KeyState::of(&Decoded::of(payload)?.value(), expires_at_ms))
     }
 
     fn db(&self, db: u32) -> Option<Db> {

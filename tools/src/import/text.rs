@@ -1,12 +1,14 @@
 //! Reads CSV and JSON Lines: files from `corewheel export`, and tables with `key` and `value` columns from elsewhere.
 
 use crate::export::formats::Format;
+use crate::value::{Decoded, Entry};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use shards::rdb::{self, Decoded, Entry};
+use shards::json::Document;
+use shards::rdb;
 use shards::{EntryId, Kind};
 use std::io::{self, BufRead, Read};
 use std::path::Path;
@@ -205,14 +207,33 @@ fn json_cells(line: &[u8]) -> Result<Cells, String> {
     let Members(members) =
         serde_json::from_str(line).map_err(|error| format!("expected one JSON object per line (column {})", error.column()))?;
     let (mut cells, mut is_nested) = (Cells::default(), false);
-    for (name, value) in members.into_iter().filter(|(_, value)| value.get() != "null") {
-        is_nested |= value.get().starts_with(['[', '{']);
-        set_cell(&mut cells, column_index(name.as_bytes()), name.as_bytes(), json_text(value)?)?;
+    let mut raw_value = None;
+    for (name, value) in members {
+        let column = column_index(name.as_bytes());
+        if column.is_some_and(|column| COLUMNS[column] == "value") {
+            raw_value = Some(value);
+        }
+        if value.get() != "null" {
+            is_nested |= value.get().starts_with(['[', '{']);
+            set_cell(&mut cells, column, name.as_bytes(), json_text(value)?)?;
+        }
+    }
+    // A document may be null or a string, so it is taken as it was written.
+    if let [_, _, value, _, encoding, Some(kind), _] = &mut cells
+        && is_document_type(kind)
+        && encoding.as_ref().is_none_or(|encoding| !encoding.trim().eq_ignore_ascii_case("base64"))
+    {
+        *value = raw_value.map(|value| value.get().to_owned());
     }
     if is_nested && matches!(cells, [.., None, _]) {
         return Err("an array or object needs a \"type\"".into());
     }
     Ok(cells)
+}
+
+/// Accepts the name that `export` writes, and the one that `TYPE` reports.
+fn is_document_type(kind: &str) -> bool {
+    ["json", "ReJSON-RL"].iter().any(|name| kind.trim().eq_ignore_ascii_case(name))
 }
 
 /// Builds the key that a record describes and visits it.
@@ -236,7 +257,7 @@ fn decode([db, key, value, expiry, encoding, kind, dump]: Cells, visit: &mut Vis
     let payload = dump.filter(|dump| !dump.is_empty()).map(|dump| from_base64(&dump)).transpose()?;
     let mut value = decode_value(&kind, value.ok_or("the value is missing")?, &bytes)?;
     if let Some(payload) = &payload {
-        let full = rdb::decode(payload).map_err(|_| "the dump column is corrupt")?;
+        let full = Decoded::of(payload).ok_or("the dump column is corrupt")?;
         if !crate::export::formats::same_elements(&full.value(), &value.value()) {
             return Err("the value differs from the dump column; clear the dump to import the edited value".into());
         }
@@ -254,7 +275,11 @@ fn decode_value(kind: &str, text: String, bytes: &dyn Fn(String) -> Result<Vec<u
     let all = |items: Vec<&RawValue>| items.into_iter().map(|item| bytes(json_text(item)?)).collect::<Result<Vec<_>, String>>();
     let mut elements = Vec::new();
     let kind = match kind {
-        "" | "string" => return Ok(Decoded::String(bytes(text)?.into())),
+        "" | "string" => return Ok(Decoded::Basic(rdb::Decoded::String(bytes(text)?.into()))),
+        _ if is_document_type(kind) => {
+            let describe = |error: shards::json::Error| format!("{} of the value", error.to_string().trim_start_matches("ERR "));
+            return Document::parse(&bytes(text)?).map(Decoded::Json).map_err(describe);
+        }
         "list" | "set" => {
             elements = all(serde_json::from_str(&text).map_err(malformed)?)?;
             if kind == "list" { Kind::List } else { Kind::Set }
@@ -276,23 +301,25 @@ fn decode_value(kind: &str, text: String, bytes: &dyn Fn(String) -> Result<Vec<u
             for (id, fields) in serde_json::from_str::<Vec<(String, Vec<&RawValue>)>>(&text).map_err(malformed)? {
                 entries.push((EntryId::parse(id.as_bytes(), 0).ok_or("invalid stream ID")?, all(fields)?));
             }
-            return Ok(Decoded::stream(&entries)?);
+            return Ok(Decoded::Basic(rdb::Decoded::stream(&entries)?));
         }
-        _ => return Err(format!("type {kind:?} is not string, list, set, zset, hash or stream")),
+        _ => return Err(format!("type {kind:?} is not string, list, set, zset, hash, stream or json")),
     };
-    Ok(Decoded::from_elements(kind, &elements)?)
+    Ok(Decoded::Basic(rdb::Decoded::from_elements(kind, &elements)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shards::rdb::Value;
+    use crate::value::Value;
 
     fn strings(format: Format, text: &[u8]) -> Result<Vec<String>, TextError> {
         let mut found = Vec::new();
         read(format, text, &mut |entry| {
-            if let Value::String(value) = entry.value {
-                found.push(format!("{}={}", entry.key.escape_ascii(), value.escape_ascii()));
+            match entry.value {
+                Value::String(value) => found.push(format!("{}={}", entry.key.escape_ascii(), value.escape_ascii())),
+                Value::Json(document) => found.push(document.root().to_json()),
+                _ => {}
             }
             Ok(true)
         })?;
@@ -340,6 +367,18 @@ mod tests {
             assert!(error.starts_with("line 1: a collection cannot hold null"), "{error}");
             assert!(strings(Format::Jsonl, line.replace("null", "\"null\"").as_bytes()).is_ok());
         }
+    }
+
+    #[test]
+    fn documents_are_read_as_written() {
+        for document in ["null", r#""null""#, r#""{}""#, "1.10", r#"{"a":[null,12345678901234567890123]}"#] {
+            let line = format!(r#"{{"value": {document} ,"key":"k","type":"json"}}"#);
+            assert_eq!(strings(Format::Jsonl, line.as_bytes()).unwrap(), [document]);
+            let rows = format!("key,value,type\nk,\"{}\",ReJSON-RL", document.replace('"', "\"\""));
+            assert_eq!(strings(Format::Csv, rows.as_bytes()).unwrap(), [document]);
+        }
+        let error = strings(Format::Csv, b"key,value,type\nk,[1 2],json").unwrap_err().to_string();
+        assert_eq!(error, "line 2: invalid JSON: expected `,` or `]` at line 1 column 4 of the value");
     }
 
     #[test]

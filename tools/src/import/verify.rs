@@ -3,9 +3,9 @@
 use super::Import;
 use super::expiry::real_time;
 use super::probe::{query, select};
+use crate::value::{Decoded, Value};
 use crate::{ToolError, now_ms};
 use shards::Kind;
-use shards::rdb::{self, Value};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use upstream::{Answer, Peer};
 
@@ -36,6 +36,7 @@ impl Digest {
             // Equal HyperLogLogs can differ in encoding and cached cardinality.
             Value::String(text) if text.starts_with(b"HYLL") => digest.add("hyperloglog"),
             Value::String(text) => digest.add(("string", text)),
+            Value::Json(document) => digest.add(("json", document.root().to_json())),
             Value::Other(_) => {}
             Value::Collection(value) => match value.kind() {
                 Kind::List | Kind::String => value.elements().enumerate().for_each(|item| digest.add(("list", item))),
@@ -97,7 +98,7 @@ impl KeyState {
         const UNKNOWN: KeyState = KeyState::Present { value: None, expires_at_ms: None };
         select(peer, db)?;
         let mut states = query(peer, b"DUMP", keys, |reply| match reply {
-            Answer::Bulk(payload) => rdb::decode(&payload).map_or(KeyState::Unsupported, |value| KeyState::of(&value.value(), None)),
+            Answer::Bulk(payload) => Decoded::of(&payload).map_or(KeyState::Unsupported, |value| KeyState::of(&value.value(), None)),
             Answer::Null => KeyState::Absent,
             _ => UNKNOWN,
         })?;

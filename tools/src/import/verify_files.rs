@@ -7,7 +7,8 @@ use super::reference::Reference;
 use super::verify::{KeyState, Verdict};
 use super::{Go, Import};
 use crate::ToolError;
-use shards::rdb::{Entry, Item, ReadError, Reader, Value};
+use crate::value::{Entry, Value, document_of};
+use shards::rdb::{self, Item, ReadError, Reader};
 use upstream::{Next, Requests};
 
 impl Import {
@@ -25,10 +26,17 @@ impl Import {
                     if self.check_progress(reader.position().at) == Go::Stop {
                         return Ok(false);
                     }
-                    match (reader.next().map_err(unreadable)?, &mut reference) {
-                        (Item::Key(Entry { value: Value::Other(_), .. }), _) => {}
-                        (Item::Key(entry), Some(reference)) => reference.store(&entry)?,
-                        (Item::Key(entry), None) => self.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms))?,
+                    let mut expect = |entry: Entry<'_>| match &mut reference {
+                        Some(reference) => reference.store(&entry),
+                        None => self.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms)),
+                    };
+                    match reader.next().map_err(unreadable)? {
+                        Item::Key(rdb::Entry { db, value: rdb::Value::Other(_), expires_at_ms, .. }) => {
+                            if let Some((key, document)) = document_of(&reader) {
+                                expect(Entry { db, key, value: Value::Json(&document), expires_at_ms })?;
+                            }
+                        }
+                        Item::Key(entry) => expect(entry.into())?,
                         _ => {}
                     }
                 }
