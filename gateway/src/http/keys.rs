@@ -3,7 +3,9 @@
 use super::datum::Datum;
 use super::error::{ApiError, Reply};
 use super::input::{Body, Name, QueryParams, Scope, Session, check_limit, query_bytes};
+use super::values::DOCUMENT_TYPE;
 use crate::answer;
+use crate::pool::PoolError;
 use crate::scan::{KeyScan, start_of};
 use axum::Json;
 use axum::extract::RawQuery;
@@ -27,19 +29,29 @@ const KEYS_DEFAULT: usize = 100;
         Scope,
     ),
     responses(
-        (status = 200, description = "The value.", body = String, content_type = "application/octet-stream",
+        (status = 200, description = "A string, or a JSON document as `application/json`.", body = String, content_type = "application/octet-stream",
             headers(("ETag" = String, description = "Digest of the value."))),
         (status = 304, description = "The value has not changed."),
     )
 )]
 pub(super) async fn read(session: Session, Name(key): Name, headers: HeaderMap) -> Result<Response, ApiError> {
-    let value = answer::bytes(session.ask(&[&b"GET"[..], &key]).await?)?.ok_or_else(|| ApiError::not_found("key"))?;
+    let (reply, content_type) = match session.ask(&[&b"GET"[..], &key]).await {
+        Err(PoolError::Refused(why)) if why.starts_with("WRONGTYPE") && is_document(&session, &key).await => {
+            (session.ask(&[&b"JSON.GET"[..], &key]).await?, "application/json")
+        }
+        reply => (reply?, "application/octet-stream"),
+    };
+    let value = answer::bytes(reply)?.ok_or_else(|| ApiError::not_found("key"))?;
     let tag = tag_of(&value);
     let known = headers.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
     if known.split(',').any(|known| matches!(known.trim().trim_start_matches("W/"), known if known == "*" || known == tag)) {
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, tag)]).into_response());
     }
-    Ok(([(CONTENT_TYPE, "application/octet-stream".to_owned()), (ETAG, tag)], value).into_response())
+    Ok(([(CONTENT_TYPE, content_type.to_owned()), (ETAG, tag)], value).into_response())
+}
+
+async fn is_document(session: &Session, key: &[u8]) -> bool {
+    session.ask(&[&b"TYPE"[..], key]).await.and_then(answer::text).is_ok_and(|kind| kind == DOCUMENT_TYPE)
 }
 
 /// Query parameters.

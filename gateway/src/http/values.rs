@@ -17,6 +17,9 @@ use utoipa::{IntoParams, ToSchema};
 /// The size of a page of a string, and the length at which elements and keys are truncated.
 const EXCERPT_BYTES_MAX: usize = 64 * 1024;
 
+/// What `TYPE` reports for a JSON document.
+pub(super) const DOCUMENT_TYPE: &str = "ReJSON-RL";
+
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Paging {
@@ -119,9 +122,10 @@ pub(super) struct ValuePage {
     r#type: String,
     /// Null if the key does not expire.
     ttl_ms: Option<i64>,
-    /// Bytes of a string, or elements of a collection.
+    /// Bytes of a string or of a JSON document's text, or elements of a collection.
     length: usize,
-    /// By type: one `[chunk]` of a string, `[field, value]`, `[index, element]`, `[member]`, `[member, score]` or `[id, field, value, …]`.
+    /// By type: one `[chunk]` of a string or JSON document, `[field, value]`, `[index, element]`, `[member]`, `[member, score]` or
+    /// `[id, field, value, …]`.
     rows: Vec<Vec<Excerpt>>,
     /// Cursor for the next page; null on the last page.
     cursor: Option<String>,
@@ -138,20 +142,21 @@ pub(super) async fn read(session: Session, QueryParams(paging): QueryParams<Pagi
     let reader = Reader { session, key, limit: paging.limit()? };
     let kind = answer::text(reader.call("TYPE", &[]).await?)?;
     let cursor = paging.cursor.as_deref();
-    let (length_command, (rows, cursor)) = match kind.as_str() {
+    let (length, (rows, cursor)) = match kind.as_str() {
         "none" => return Err(ApiError::not_found("key")),
-        "string" => ("STRLEN", reader.string(paging.offset()?).await?),
-        "hash" => ("HLEN", reader.scan("HSCAN", cursor, 2).await?),
-        "set" => ("SCARD", reader.scan("SSCAN", cursor, 1).await?),
-        "list" => ("LLEN", reader.list(paging.offset()?).await?),
-        "zset" => ("ZCARD", reader.sorted_set(paging.offset()?).await?),
-        "stream" => ("XLEN", reader.stream(cursor).await?),
+        "string" => (reader.length("STRLEN").await?, reader.string(paging.offset()?).await?),
+        "hash" => (reader.length("HLEN").await?, reader.scan("HSCAN", cursor, 2).await?),
+        "set" => (reader.length("SCARD").await?, reader.scan("SSCAN", cursor, 1).await?),
+        "list" => (reader.length("LLEN").await?, reader.list(paging.offset()?).await?),
+        "zset" => (reader.length("ZCARD").await?, reader.sorted_set(paging.offset()?).await?),
+        "stream" => (reader.length("XLEN").await?, reader.stream(cursor).await?),
+        DOCUMENT_TYPE => reader.document(paging.offset()?).await?,
         _ => return Err(ApiError::malformed(format!("a value of type {kind} can only be read with its own commands"))),
     };
     Ok(Json(ValuePage {
         r#type: kind,
         ttl_ms: ttl_ms(reader.call("PTTL", &[]).await?),
-        length: answer::integer(reader.call(length_command, &[]).await?)? as usize,
+        length,
         rows: rows.into_iter().map(|row| row.into_iter().map(Excerpt::from).collect()).collect(),
         cursor,
     }))
@@ -172,11 +177,17 @@ struct Reader {
 impl Reader {
     async fn string(&self, offset: usize) -> Result<Page, PoolError> {
         let reply = self.call("GETRANGE", &[&offset.to_string(), &(offset + EXCERPT_BYTES_MAX).to_string()]).await?;
-        let mut chunk = answer::bytes(reply)?.unwrap_or_default();
-        let has_more = chunk.len() > EXCERPT_BYTES_MAX;
-        truncate(&mut chunk);
-        let cursor = has_more.then(|| (offset + chunk.len()).to_string());
-        Ok((vec![vec![chunk]], cursor))
+        Ok(text_page(offset, answer::bytes(reply)?.unwrap_or_default()))
+    }
+
+    /// The length of a document's compact text, and a page of it.
+    async fn document(&self, offset: usize) -> Result<(usize, Page), PoolError> {
+        let text = answer::bytes(self.call("JSON.GET", &[]).await?)?.unwrap_or_default();
+        Ok((text.len(), text_page(offset, text.iter().skip(offset).take(EXCERPT_BYTES_MAX + 1).copied().collect())))
+    }
+
+    async fn length(&self, command: &str) -> Result<usize, PoolError> {
+        Ok(answer::integer(self.call(command, &[]).await?)? as usize)
     }
 
     async fn scan(&self, command: &str, cursor: Option<&str>, width: usize) -> Result<Page, PoolError> {
@@ -212,6 +223,14 @@ impl Reader {
         request.extend(args.iter().map(|arg| arg.as_bytes()));
         self.session.ask(&request).await
     }
+}
+
+/// `chunk` starts at `offset`, and has one byte more than a page if another follows.
+fn text_page(offset: usize, mut chunk: Vec<u8>) -> Page {
+    let has_more = chunk.len() > EXCERPT_BYTES_MAX;
+    truncate(&mut chunk);
+    let cursor = has_more.then(|| (offset + chunk.len()).to_string());
+    (vec![vec![chunk]], cursor)
 }
 
 /// The strings of a nested reply, in order.

@@ -69,3 +69,15 @@ export function parseExact(text) {
   const revive = (_, value, context) => (context && Number.isInteger(value) && !Number.isSafeInteger(value) ? raw(context.source) : value);
   return JSON.parse(text, revive);
 }
+
+/** Indents compact JSON without parsing it, which would round numbers and reorder members. @param {string} text */
+export function indentJson(text) {
+  let level = 0;
+  const newline = () => `\n${"  ".repeat(level)}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]/g, (token) => {
+    if (token.length > 1) return token;
+    if (token === ":") return ": ";
+    level += Number("[{".includes(token)) - Number("]}".includes(token));
+    return "]}".includes(token) ? newline() + token : token + newline();
+  });
+}

@@ -18,6 +18,12 @@ const LIST_EDIT = `${LIST_SET} return 1`;
 const LIST_REMOVE = `redis.call('LREM', KEYS[1], 1, ARGV[3]) -- fails before any change if LREM is not permitted
 ${LIST_SET} return redis.call('LREM', KEYS[1], 1, ARGV[3])`;
 
+const JSON_EDIT = `if redis.call('JSON.GET', KEYS[1]) ~= ARGV[1] then return nil end
+return redis.call('JSON.SET', KEYS[1], '$', ARGV[2])`;
+
+/** What `TYPE` reports for a JSON document. */
+export const JSON_TYPE = "ReJSON-RL";
+
 /** @type {Record<string, DataType>} */
 export const TYPES = {
   string: {
@@ -58,5 +64,11 @@ export const TYPES = {
     inputs: ["Field", "Value"],
     add: (key, pair) => ["XADD", key, "*", ...pair],
     remove: (key, [id]) => ["XDEL", key, id],
+  },
+  [JSON_TYPE]: {
+    columns: ["Value"],
+    inputs: ["Value"],
+    add: (key, [value]) => ["JSON.SET", key, "$", value, "NX"],
+    edit: (key, [old], value) => ["EVAL", JSON_EDIT, "1", key, old, value],
   },
 };

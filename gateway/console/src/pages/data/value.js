@@ -6,9 +6,9 @@ import { bytes, count, duration } from "../../lib/format.js";
 import { dangerButton, dataFields, inform, prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
 import { navigate, param, scope } from "../../lib/router.js";
-import { bytesOf, display, escape, isPlain, unescape } from "../../lib/text.js";
+import { bytesOf, display, escape, indentJson, isPlain, unescape } from "../../lib/text.js";
 import { badge, block, button, card, code, empty, facts, muted, pager, placeholder, row, table } from "../../lib/widgets.js";
-import { TYPES } from "./types.js";
+import { JSON_TYPE, TYPES } from "./types.js";
 
 /** @import { Datum } from "../../lib/text.js" */
 /** @import { DataType } from "./types.js" */
@@ -33,7 +33,8 @@ export function valuePanel() {
 function details(value) {
   const { key, type, ttl_ms, length } = value;
   const summary = { Type: badge(type, "info"), TTL: ttl_ms === null ? "No expiry" : duration(ttl_ms) };
-  const [content, action] = type === "string" ? string(value, summary) : collection(value, { ...summary, Elements: count(length) });
+  const isText = type === "string" || type === JSON_TYPE;
+  const [content, action] = isText ? text(value, summary) : collection(value, { ...summary, Elements: count(length) });
   return card(
     code(escape(key)),
     [content, pager("at", value.cursor)],
@@ -47,13 +48,14 @@ function details(value) {
 }
 
 /** @param {Value} value @param {Parameters<typeof facts>[0]} summary */
-function string({ key, length, rows: [[{ data }]] }, summary) {
+function text({ key, type, length, rows: [[{ data }]] }, summary) {
   const [offset, size] = [Number(param("at") ?? 0), bytesOf(data).length];
   const isWhole = size === length;
   const range = isWhole ? undefined : `${count(offset + 1)}–${count(offset + size)}`;
+  const shown = type === JSON_TYPE && isWhole ? indentJson(String(data)) : data;
   return [
-    [facts({ ...summary, Size: bytes(length), Encoding: isPlain(data) ? "Text" : "Escaped", "Bytes shown": range }), block(display(data))],
-    isWhole ? button("Edit", () => edit(key, TYPES.string, [data]), "small") : button("Replace", () => replace(key), "small"),
+    [facts({ ...summary, Size: bytes(length), Encoding: isPlain(data) ? "Text" : "Escaped", "Bytes shown": range }), block(display(shown))],
+    isWhole ? button("Edit", () => edit(key, TYPES[type], [data]), "small") : button("Replace", () => replace(key, type), "small"),
   ];
 }
 
@@ -136,8 +138,10 @@ function edit(key, { columns, edit: command }, cells) {
   prompt("Edit", { intro, fields, action: "Save", done: "Saved", submit: (values) => change(command(key, cells, read(values)[0])) });
 }
 
-/** @param {Datum} key */
-function replace(key) {
+/** @param {Datum} key @param {string} type */
+function replace(key, type) {
+  /** @param {Datum} value */
+  const command = (value) => (type === JSON_TYPE ? ["JSON.SET", key, "$", value, "XX"] : ["SET", key, value, "XX", "KEEPTTL"]);
   const { fields, read } = dataFields([input("Value")]);
   prompt("Replace the whole value?", {
     intro: "This value is too large to edit in place.",
@@ -145,7 +149,7 @@ function replace(key) {
     action: "Replace",
     isDestructive: true,
     done: "Saved",
-    submit: (values) => change(["SET", key, ...read(values), "XX", "KEEPTTL"]).then(() => navigate({ at: null })),
+    submit: (values) => change(command(read(values)[0])).then(() => navigate({ at: null })),
   });
 }
 
