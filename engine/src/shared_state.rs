@@ -7,6 +7,7 @@ use crate::cluster::ClusterState;
 use crate::condition::Condition;
 use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
+use crate::indexes::cursors::Cursors;
 use crate::memory::DefragSignals;
 use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::pressure::MemoryPressure;
@@ -78,6 +79,7 @@ pub struct SharedState {
     pub(crate) sql: SqlMetrics,
     /// Who holds how much of the resources that tenants share.
     pub(crate) shares: ServerShares,
+    pub(crate) cursors: Cursors,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
     /// The memory of history and timers, and which namespaces are full.
@@ -193,6 +195,7 @@ impl SharedState {
             history: MetricsHistory::default(),
             sql: SqlMetrics::default(),
             shares: ServerShares::default(),
+            cursors: Cursors::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
             defrag: DefragSignals::default(),

@@ -12,6 +12,8 @@ pub(crate) struct ServerShares {
     pub(crate) clients: Shares,
     /// The source of the scripts from `SCRIPT LOAD`.
     pub(crate) script_bytes: Shares,
+    /// The unread rows of search cursors.
+    pub(crate) cursor_bytes: Shares,
     pub(crate) group_calls: GroupCalls,
 }
 
@@ -40,6 +42,7 @@ impl Default for ServerShares {
         ServerShares {
             clients: Shares::new("client-connections"),
             script_bytes: Shares::new("script-bytes"),
+            cursor_bytes: Shares::new("search-cursor-bytes"),
             group_calls: GroupCalls::default(),
         }
     }
@@ -48,7 +51,11 @@ impl Default for ServerShares {
 impl ServerShares {
     /// Adds the metrics of these resources and of the gateway's.
     pub(crate) fn collect(&self, mut reports: Vec<ShareReport>, out: &mut Scrape) {
-        reports.extend([&self.clients, &self.script_bytes].map(Shares::usage).map(|usage| (usage.name.into(), usage.used, usage.limited)));
+        reports.extend(
+            [&self.clients, &self.script_bytes, &self.cursor_bytes]
+                .map(Shares::usage)
+                .map(|usage| (usage.name.into(), usage.used, usage.limited)),
+        );
         reports.push(self.group_calls.report());
         out.add_each(catalog::SHARE_USED, reports.iter().map(|(name, used, _)| (name, *used)));
         out.add_each(catalog::SHARE_LIMITED_TOTAL, reports.iter().map(|(name, _, limited)| (name, *limited)));

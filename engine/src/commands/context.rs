@@ -28,7 +28,7 @@ use persistence::snapshot::AfterSave;
 use persistence::wal::buffer::WalBuffer;
 use scripts::{Digest, Library};
 use shards::Db;
-use shards::share::Refusal;
+use shards::share::{Refusal, Tenant};
 use shards::wal::Lsn;
 use shards::wire::{Args, Reply};
 use std::sync::Arc;
@@ -254,6 +254,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn caller(&mut self) -> Option<Arc<Caller>>;
         fn admit_connection(&mut self) -> Result<(), AdmissionError>;
         fn charge_connection(&mut self) -> Result<(), Refusal>;
+        fn tenant_of(&mut self) -> Option<Tenant>;
         fn client_line(&mut self) -> Option<String>;
         fn node_address(&mut self, core: CoreId) -> (String, u16);
         fn audit_event(&mut self, what: Vec<String>, reply: &[u8]);

@@ -30,14 +30,16 @@ pub(crate) enum FanoutError {
 }
 
 /// The merged result of all partitions. `args` is the client's request.
-pub(crate) async fn collect(
-    network: &Network,
-    groups: &Groups,
-    client: &Client,
-    plan: &Plan,
-    args: &[&[u8]],
-) -> Result<Partial, FanoutError> {
+pub(crate) async fn run(network: &Network, groups: &Groups, client: &Client, plan: &Plan, args: &[&[u8]]) -> Result<Partial, FanoutError> {
+    let Some(first) = plan.corpus_plan() else { return collect(network, groups, client, plan, args).await };
+    let corpus = collect(network, groups, client, &first, args).await?;
+    collect(network, groups, client, &plan.with_corpus(&corpus), args).await
+}
+
+async fn collect(network: &Network, groups: &Groups, client: &Client, plan: &Plan, args: &[&[u8]]) -> Result<Partial, FanoutError> {
     let (mut merged, deadline_ns) = (Partial::default(), network.now_ns() + plan.timeout_ms * 1_000_000);
+    let internal = plan.internal_arguments();
+    let args = &Vec::from_iter(args.iter().copied().chain(internal.iter().map(Vec::as_slice)))[..];
     loop {
         let missing = !merged.partitions;
         let args = [args, &[Plan::PARTIAL.as_bytes(), &missing.0]].concat();

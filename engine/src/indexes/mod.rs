@@ -3,8 +3,10 @@
 //! Only definitions are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
 //! once per iteration and before each query slice.
 
+pub(crate) mod cursors;
 pub(crate) mod fanout;
 mod queries;
+pub(crate) mod source;
 
 pub(crate) use queries::{Context, Response, Slice};
 
@@ -14,9 +16,9 @@ use config::settings::Settings;
 use netio::MonotonicNs;
 use persistence::records::catalog::{Catalog, SharedCatalog};
 use search::{Execution, Index, KeyFilter, Plan};
-use shards::indexing::HashView;
 use shards::modified_keys::Touch;
 use shards::{Db, PartitionId, Shard};
+use source::Database;
 use std::fmt;
 use std::sync::Arc;
 
@@ -150,7 +152,7 @@ impl Indexes {
             let (Touch::Key(db, ..) | Touch::Database(db)) = change;
             for LocalIndex { index, running, .. } in self.local.iter_mut().filter(|local| local.db == db) {
                 if let Touch::Key(_, key, _) = change {
-                    index.refresh(&Hashes { shard, db, now }, key, running);
+                    index.refresh(&Database { shard, db, now }, key, running);
                 } else {
                     let empty = Index::new(index.schema().clone(), seed);
                     let mut garbage = std::mem::replace(index, empty).into_garbage();
@@ -193,49 +195,5 @@ impl Indexes {
 
     pub(crate) fn free_garbage(&mut self) {
         self.garbage.pop_if(|garbage| garbage.nth(FREES_PER_ITERATION).is_none());
-    }
-}
-
-/// A database of a shard, as the source of an index.
-struct Hashes<'a> {
-    shard: &'a Shard,
-    db: Db,
-    now: u64,
-}
-
-struct StoredHash<'a>(HashView<'a>);
-
-// The search crate numbers partitions with a `u8`.
-const _: () = assert!(shards::key::PARTITION_COUNT == 256);
-
-impl search::Source for Hashes<'_> {
-    fn now(&self) -> u64 {
-        self.now
-    }
-
-    fn hash(&self, key: &[u8]) -> Option<impl search::Hash> {
-        self.shard.hash_view(self.db, key, self.now).map(StoredHash)
-    }
-
-    fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32> {
-        self.shard.scan_partition(self.db, PartitionId(partition.into()), cursor, visit)
-    }
-}
-
-impl search::Hash for StoredHash<'_> {
-    fn partition(&self) -> u8 {
-        self.0.partition.0 as u8
-    }
-
-    fn expires_at(&self) -> Option<u64> {
-        self.0.expires_at
-    }
-
-    fn field(&self, name: &[u8]) -> Option<(&[u8], Option<u64>)> {
-        self.0.field(name)
-    }
-
-    fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
-        self.0.each(visit);
     }
 }

@@ -1,6 +1,7 @@
 //! Runs queries and background work on one core's indexes, one slice at a time.
 
-use super::{Hashes, IndexQuery, Indexes, LocalIndex, Pending};
+use super::source::Database;
+use super::{IndexQuery, Indexes, LocalIndex, Pending};
 use crate::groups::Groups;
 use base::request::{Job, ReplyHandle};
 use base::slot_map::CoreId;
@@ -61,13 +62,13 @@ pub(crate) struct Slice {
 }
 
 impl Slice {
-    /// For `FT.DROPINDEX DD`, calls `delete` with the keys found so far. It leaves those that must wait.
-    pub(crate) fn delete_documents(mut self, delete: impl FnOnce(Db, &mut Vec<Vec<u8>>) -> Result<(), Error>) -> Slice {
+    /// For `FT.DROPINDEX DD`, calls `delete` with whether the keys found so far are JSON, and with those. It leaves the ones that must wait.
+    pub(crate) fn delete_documents(mut self, delete: impl FnOnce(Db, bool, &mut Vec<Vec<u8>>) -> Result<(), Error>) -> Slice {
         if self.execution.plan().verb == Verb::Drop {
-            let found = self.execution.take_keys();
+            let (found, is_json) = (self.execution.take_keys(), self.execution.plan().schema.json_paths().is_some());
             let keys = &mut self.execution.context.to_delete;
             keys.extend(found);
-            self.progress = delete(self.db, keys).and(self.progress).map(|is_done| is_done && keys.is_empty());
+            self.progress = delete(self.db, is_json, keys).and(self.progress).map(|is_done| is_done && keys.is_empty());
         }
         self
     }
@@ -104,7 +105,7 @@ impl<K: Kernel> Context<'_, K> {
     fn catch_up(&mut self, at: usize) -> bool {
         let now = self.now.wall.0;
         let LocalIndex { db, index, running, .. } = &mut self.indexes.local[at];
-        let is_current = index.catch_up(&Hashes { shard: self.shard, db: *db, now }, running);
+        let is_current = index.catch_up(&Database { shard: self.shard, db: *db, now }, running);
         self.indexes.charge(self.shard);
         is_current
     }
@@ -154,7 +155,7 @@ impl<K: Kernel> Context<'_, K> {
             execution.restrict(owned);
             execution.context.to_delete.retain(|key| owned.contains(self.shard.key(key).partition().0 as u8));
         }
-        let progress = execution.step(&self.indexes.local[at].index, &Hashes { shard: self.shard, db, now: self.now.wall.0 });
+        let progress = execution.step(&self.indexes.local[at].index, &Database { shard: self.shard, db, now: self.now.wall.0 });
         Slice { at, db, execution, progress, started_ns, position }
     }
 
@@ -196,10 +197,13 @@ impl<K: Kernel> Context<'_, K> {
 
     /// Fails a query whose index this core does not have.
     pub(crate) fn fail_without_index(&mut self, pending: &Pending) {
+        let (db, name) = (pending.query.request.db, pending.query.plan.schema.name());
         let error = if self.is_loading {
             Error::new("LOADING", "Corewheel is loading the dataset in memory")
+        } else if self.indexes.local.iter().any(|local| local.db == db && local.index.schema().name() == name) {
+            Error::new("TRYAGAIN", "the definition of the index changed during the query")
         } else {
-            unknown_index(pending.query.plan.schema.name().as_bytes())
+            unknown_index(name.as_bytes())
         };
         self.finish(pending, Err(error));
     }

@@ -98,6 +98,8 @@ impl From<PoolError> for ApiError {
         let (status, code) = match &error {
             PoolError::Refused(why) => {
                 let (code, text) = why.split_once(' ').unwrap_or((why, why));
+                // As in Redis, some search errors have no code.
+                let (code, text) = if code.contains(char::is_lowercase) { ("ERR", &**why) } else { (code, text) };
                 return ApiError::new(status_of(code), &code.to_lowercase(), text);
             }
             PoolError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),

@@ -26,7 +26,7 @@ pub(super) struct SearchIndex {
     prefixes: Vec<Datum>,
     /// Its schema.
     fields: Vec<IndexField>,
-    /// The number of indexed hashes.
+    /// The number of indexed documents.
     documents: i64,
     /// Estimated memory.
     memory_bytes: i64,
@@ -34,7 +34,7 @@ pub(super) struct SearchIndex {
     progress: f64,
     /// Vectors that are searchable but not in their HNSW graph yet.
     pending_vectors: i64,
-    /// How often a hash was left out because of an invalid value.
+    /// How often a document was left out because of an invalid value.
     failures: i64,
 }
 
@@ -43,9 +43,9 @@ pub(super) struct SearchIndex {
 pub(super) struct IndexField {
     /// The name in queries.
     name: String,
-    /// The name in the hash.
+    /// The name in the hash, or a JSONPath.
     identifier: String,
-    /// `TAG`, `TEXT`, `NUMERIC` or `VECTOR`.
+    /// `TAG`, `TEXT`, `NUMERIC`, `GEO` or `VECTOR`.
     #[serde(rename = "type")]
     kind: String,
 }
@@ -68,7 +68,7 @@ pub(super) struct SearchRequest {
     params: BTreeMap<String, SearchParam>,
     /// The fields to return; all by default.
     fields: Option<Vec<String>>,
-    /// A schema field or distance; by default the key, or the distance of a KNN query.
+    /// A schema field or distance; by default the distance of a KNN query, the relevance of a text query, or the key.
     sort_by: Option<String>,
     /// Reverses `sort_by`.
     #[serde(default)]
@@ -102,7 +102,7 @@ pub(super) struct SearchResults {
     documents: Vec<SearchDocument>,
 }
 
-/// A matching hash.
+/// A matching hash or JSON document.
 #[derive(Serialize, ToSchema)]
 pub(super) struct SearchDocument {
     /// Its key.
@@ -143,7 +143,7 @@ pub(super) async fn read(session: Session, Segments(name): Segments<String>) -> 
     }))
 }
 
-/// Find the hashes that match a query or are nearest to a vector.
+/// Find the documents that match a query or are nearest to a vector.
 #[utoipa::path(
     post, path = "/v1/indexes/{name}/search", tag = "search", request_body = SearchRequest,
     params(("name" = String, Path, description = "The index."), Scope),
@@ -194,7 +194,7 @@ impl SearchRequest {
 /// Uses a dedicated connection, because a long query would delay the other requests on a shared one.
 async fn ask(session: &Session, command: Command) -> Result<Value, ApiError> {
     session.ask_blocking(command.args()).await.map_err(|error| match error {
-        PoolError::Refused(why) if why.ends_with("no such index") => ApiError::not_found("index"),
+        PoolError::Refused(why) if why.ends_with("no such index") || why == "Unknown index name" => ApiError::not_found("index"),
         error => error.into(),
     })
 }

@@ -1,7 +1,7 @@
-//! The index definitions, which all cores share and which are persisted as system records.
+//! The index definitions and aliases, which all cores share and which are persisted as system records.
 
 use crate::records::SystemRecordError;
-use search::limits::INDEXES_MAX;
+use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
 use search::{Error, Schema};
 use shards::Db;
 use shards::system::Records;
@@ -11,10 +11,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The start of a definition's record name.
 pub(crate) const RECORD_PREFIX: &[u8] = b"index/";
+/// The start of an alias's record name. It extends [`RECORD_PREFIX`].
+const ALIAS_PREFIX: &[u8] = b"index/alias/";
+/// Aliases in one namespace.
+const ALIASES_MAX: usize = 256;
 
-/// Definitions by database and name.
-#[derive(Clone, Default)]
-pub struct Catalog(BTreeMap<(Db, Vec<u8>), Arc<Schema>>);
+/// Definitions and aliases by database and name. An alias holds the name of an index that exists.
+#[derive(Clone, Default, PartialEq)]
+pub struct Catalog {
+    indexes: BTreeMap<(Db, Vec<u8>), Arc<Schema>>,
+    aliases: BTreeMap<(Db, Vec<u8>), Vec<u8>>,
+}
 
 /// Clients match these words.
 pub fn unknown_index(name: &[u8]) -> Error {
@@ -23,46 +30,86 @@ pub fn unknown_index(name: &[u8]) -> Error {
 
 impl Catalog {
     pub fn get(&self, db: Db, name: &[u8]) -> Option<&Arc<Schema>> {
-        self.0.get(&(db, name.to_vec()))
+        self.indexes.get(&(db, name.to_vec()))
+    }
+
+    /// The index with this name or alias.
+    pub fn resolve(&self, db: Db, name: &[u8]) -> Option<&Arc<Schema>> {
+        self.get(db, name).or_else(|| self.get(db, self.aliases.get(&(db, name.to_vec()))?))
     }
 
     /// The definitions, ordered by database and name.
     pub fn iter(&self) -> impl Iterator<Item = (Db, &Arc<Schema>)> {
-        self.0.iter().map(|((db, _), schema)| (*db, schema))
+        self.indexes.iter().map(|((db, _), schema)| (*db, schema))
     }
 
     pub fn insert(&mut self, db: Db, schema: Schema) -> Result<(), Error> {
-        if self.get(db, schema.name().as_bytes()).is_some() {
-            return Err(Error::syntax("Index already exists"));
+        if self.resolve(db, schema.name().as_bytes()).is_some() {
+            // Clients compare the whole text.
+            return Err(Error::new("Index", "already exists"));
         }
         if self.iter().filter(|(other, _)| *other == db).count() >= INDEXES_MAX {
             return Err(Error::too_large(format!("more than {INDEXES_MAX} indexes in a namespace")));
         }
-        self.0.insert((db, schema.name().into()), Arc::new(schema));
+        self.replace(db, schema);
         Ok(())
     }
 
+    pub fn replace(&mut self, db: Db, schema: Schema) {
+        self.indexes.insert((db, schema.name().into()), Arc::new(schema));
+    }
+
+    /// Removes an index and its aliases.
     pub fn remove(&mut self, db: Db, name: &str) {
-        self.0.remove(&(db, name.into()));
+        self.indexes.remove(&(db, name.into()));
+        self.aliases.retain(|(other, _), target| (*other, &**target) != (db, name.as_bytes()));
+    }
+
+    pub fn set_alias(&mut self, db: Db, alias: &[u8], target: &[u8]) -> Result<(), Error> {
+        if alias.is_empty() || alias.len() > NAME_BYTES_MAX {
+            return Err(Error::syntax(format!("an alias must have 1 to {NAME_BYTES_MAX} bytes")));
+        }
+        let others =
+            self.aliases.range((db, Vec::new())..).take_while(|((other, _), _)| *other == db).filter(|((_, name), _)| name != alias);
+        if others.count() >= ALIASES_MAX {
+            return Err(Error::too_large(format!("more than {ALIASES_MAX} index aliases in a namespace")));
+        }
+        self.aliases.insert((db, alias.into()), target.into());
+        Ok(())
+    }
+
+    pub fn remove_alias(&mut self, db: Db, alias: &[u8]) {
+        self.aliases.remove(&(db, alias.into()));
     }
 
     pub fn clear(&mut self, db: Db) {
-        self.0.retain(|(other, _), _| *other != db);
+        self.indexes.retain(|(other, _), _| *other != db);
+        self.aliases.retain(|(other, _), _| *other != db);
     }
 
     /// The system records, without their version byte.
     pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        self.0.iter().map(|((db, name), schema)| ([RECORD_PREFIX, format!("{}/", db.0).as_bytes(), name].concat(), schema.encoded().into()))
+        let record = |prefix: &[u8], (db, name): &(Db, Vec<u8>), value: &[u8]| {
+            ([prefix, format!("{}/", db.0).as_bytes(), name].concat(), value.into())
+        };
+        let indexes = self.indexes.iter().map(move |(key, schema)| record(RECORD_PREFIX, key, schema.encoded()));
+        indexes.chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }
 
-    /// Reads the definitions among `stored`, whose version bytes the caller has checked.
+    /// Reads the definitions and aliases among `stored`, whose version bytes the caller has checked.
     pub fn from_records(stored: &Records) -> Result<Catalog, SystemRecordError> {
         let mut catalog = Catalog::default();
-        for (name, value) in stored.iter().filter(|(name, _)| name.starts_with(RECORD_PREFIX)) {
-            let invalid = |why: String| SystemRecordError::Invalid(name.clone(), why);
-            let db = name.split(|byte| *byte == b'/').nth(1).and_then(|number| str::from_utf8(number).ok()?.parse().ok());
+        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(RECORD_PREFIX)) {
+            let invalid = |why: String| SystemRecordError::Invalid(record.clone(), why);
+            let alias = record.strip_prefix(ALIAS_PREFIX);
+            let mut parts = alias.unwrap_or(&record[RECORD_PREFIX.len()..]).splitn(2, |byte| *byte == b'/');
+            let db = parts.next().and_then(|number| str::from_utf8(number).ok()?.parse().ok());
             let db = Db(db.ok_or_else(|| invalid("invalid database number".into()))?);
-            Schema::decode(&value[1..]).and_then(|schema| catalog.insert(db, schema)).map_err(|error| invalid(error.message))?;
+            match alias {
+                Some(_) => catalog.set_alias(db, parts.next().unwrap_or_default(), &value[1..]),
+                None => Schema::decode(&value[1..]).and_then(|schema| catalog.insert(db, schema)),
+            }
+            .map_err(|error| invalid(error.message))?;
         }
         Ok(catalog)
     }
@@ -90,7 +137,7 @@ impl SharedCatalog {
         let mut current = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = Catalog::clone(&current);
         let result = change(&mut next);
-        if next.0 != current.0 {
+        if next != **current {
             *current = Arc::new(next);
             self.version.fetch_add(1, Ordering::Release);
         }

@@ -8,6 +8,7 @@
 //! | `revoked/HASH` | Sequence number of the revocation of a token, user or namespace |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
+//! | `index/alias/NUMBER/NAME` | The name of the index that this alias stands for |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
 //! | `feature-level` | One byte, in format version 2; see `level` |
 //! | `cluster/...` | The [map](cluster_map) of a sharded cluster |

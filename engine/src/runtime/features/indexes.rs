@@ -36,6 +36,7 @@ impl<K: Kernel> Core<K> {
         let is_draining = self.is_draining();
         self.with_indexes(|indexes| indexes.expire_queries(is_draining));
         self.indexes.free_garbage();
+        self.shared.cursors.expire(self.now.monotonic);
         if self.transfer.is_available() {
             let commands = self.executor.metrics.commands_total;
             self.run_index_slice(|indexes| indexes.serve_next(commands));
@@ -53,20 +54,21 @@ impl<K: Kernel> Core<K> {
             self.with_indexes(|indexes| indexes.fail_without_index(&orphan.context));
         }
         if let Some(slice) = self.with_indexes(step) {
-            let slice = slice.delete_documents(|db, keys| self.delete_documents(db, keys));
+            let slice = slice.delete_documents(|db, is_json, keys| self.delete_documents(db, is_json, keys));
             self.with_indexes(|indexes| indexes.end_slice(slice));
         }
     }
 
-    /// Deletes hashes with logged commands. Those that must wait, for a key lock or the WAL, stay in `keys`.
-    fn delete_documents(&mut self, db: Db, keys: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+    /// Deletes hashes or JSON documents with logged commands. Those that must wait, for a key lock or the WAL, stay in `keys`.
+    fn delete_documents(&mut self, db: Db, is_json: bool, keys: &mut Vec<Vec<u8>>) -> Result<(), Error> {
         if self.is_read_only() || self.executor.journal.refuses_all() {
             return Err(Error::new("TRYAGAIN", "this node stopped accepting writes before all documents were deleted"));
         }
         let now = self.now_ms();
         keys.retain(|key| {
             let must_wait = !self.may_write_stores() || self.executor.holds.is_held(db, key);
-            if !must_wait && self.executor.shard.hash_view(db, key, now).is_some() {
+            let shard = &self.executor.shard;
+            if !must_wait && if is_json { shard.json_view(db, key, now).is_some() } else { shard.hash_view(db, key, now).is_some() } {
                 self.executor.run_internal(db, &[b"DEL", key], now);
                 // The final response waits for the whole WAL.
                 self.executor.take_depends();

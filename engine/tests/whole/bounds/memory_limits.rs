@@ -224,6 +224,7 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
         ],
     ),
     (&["FT.CREATE i# SCHEMA f TAG"], &["FT.DROPINDEX i#"]),
+    (&["FT.CREATE i# SCHEMA f TAG", "FT.ALIASADD a# i#"], &["FT.ALIASDEL a#"]),
     (&[], &["FLUSHDB", "FLUSHALL", "SWAPDB 2 3", "FUNCTION FLUSH"]),
 ];
 

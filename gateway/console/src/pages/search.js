@@ -14,10 +14,11 @@ import { badge, button, card, code, empty, facts, muted, pager, picker, placehol
 /** @typedef {{key: Datum, fields: Record<string, Datum>}} Match */
 
 const PAGE_SIZE = 25;
+const FIELDS_HINT = "One per line, such as color TAG or title TEXT. Paths, such as $.price AS price NUMERIC, index JSON documents.";
 const NEW_QUERY = { query: null, sort: null, cursor: null };
 
 /** @type {Record<string, string>} */
-const EXAMPLES = { TAG: ":{a | b*}", TEXT: ":(word prefix*)", NUMERIC: ":[1 100]" };
+const EXAMPLES = { TAG: ":{a | b*}", TEXT: ":(word prefix*)", NUMERIC: ":[1 100]", GEO: ":[2.35 48.85 10 km]" };
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
@@ -38,7 +39,7 @@ function browser() {
 
 /** @param {{indexes: string[]}} reply */
 function indexList({ indexes }) {
-  const hint = empty("No indexes", "Create one to find hashes by their fields.");
+  const hint = empty("No indexes", "Create one to find hashes or JSON documents by their fields.");
   return table(indexes, { Name: (name) => selector("index", name, code(escape(name)), NEW_QUERY) }, hint);
 }
 
@@ -59,7 +60,7 @@ function details(selected) {
     Type: ({ type }) => badge(type),
     Example: (field) => (EXAMPLES[field.type] ? code(`@${field.name}${EXAMPLES[field.type]}`) : muted("Query it through the API")),
   });
-  const drop = dangerButton("Drop index", ["Drop ", code(escape(name)), "? Its hashes are kept."], async () => {
+  const drop = dangerButton("Drop index", ["Drop ", code(escape(name)), "? Its documents are kept."], async () => {
     await scopedCommand("FT.DROPINDEX", name);
     navigate({ ...NEW_QUERY, index: null });
   });
@@ -90,7 +91,7 @@ function queryCard(path, fields) {
     [`+${name}`, `${name}, ascending`],
     [`-${name}`, `${name}, descending`],
   ]);
-  const controls = search("query", "Query", picker("sort", "Order", [["", "By key"], ...orders]));
+  const controls = search("query", "Query", picker("sort", "Order", [["", "By relevance or key"], ...orders]));
   return card("Matches", [controls, panel(load, results, { follows: ["query", "sort", "cursor"] })]);
 }
 
@@ -114,11 +115,12 @@ function createIndex() {
     done: "Index created",
     fields: [
       { name: "name", label: "Name", required: true },
-      { name: "prefix", label: "Key prefix", hint: "Leave it empty to index all hashes." },
-      { name: "schema", label: "Fields", rows: 5, required: true, hint: "One per line, such as color TAG, price NUMERIC or title TEXT." },
+      { name: "prefix", label: "Key prefix", hint: "Leave it empty to index all keys." },
+      { name: "schema", label: "Fields", rows: 5, required: true, hint: FIELDS_HINT },
     ],
     async submit({ name, prefix, schema }) {
-      await scopedCommand("FT.CREATE", name, "PREFIX", "1", unescape(prefix), "SCHEMA", ...splitArgs(schema));
+      const type = /^\s*["']?\$[.[]/.test(schema) ? "JSON" : "HASH";
+      await scopedCommand("FT.CREATE", name, "ON", type, "PREFIX", "1", unescape(prefix), "SCHEMA", ...splitArgs(schema));
       navigate({ ...NEW_QUERY, index: name });
     },
   });

@@ -1,0 +1,176 @@
+//! Sends a query to the cores or groups, and replies with the merged result or its first page.
+//!
+//! A ranked query takes two rounds. The first collects the statistics from which every shard then computes the same scores.
+
+use super::{covers, definitions, replies, restricted_user};
+use crate::commands::{CommandContext, GatherCallback};
+use crate::indexes::cursors::{Opening, Owner};
+use crate::indexes::{IndexQuery, fanout};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::shared_state::SharedState;
+use base::request::Request;
+use netio::Kernel;
+use persistence::records::catalog::unknown_index;
+use search::{Args, Error, KeyFilter, Partial, Partitions, Plan, Result, Schema, Verb};
+use shards::share::Tenant;
+use shards::stores::{Access, write_value};
+use shards::wire::{Proto, Reply};
+use std::sync::Arc;
+
+/// Parses a request for an existing index, and starts it.
+pub(super) fn start<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, verb: Verb, args: &[&[u8]]) -> Result<()> {
+    // Clients compare the whole text of the first two.
+    let schema = find(ctx, request, args[0]).map_err(|error| match verb {
+        Verb::Drop => Error::new("Unknown", "Index name"),
+        Verb::Info => Error::new("Unknown", "index name"),
+        _ => error,
+    })?;
+    let plan = Plan::parse(schema, verb, &args[1..])?;
+    if verb == Verb::Drop {
+        definitions::require_write_access(&restricted_user(ctx), request, &plan.schema)?;
+    }
+    run(ctx, request, plan)
+}
+
+pub(super) fn tag_values<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+    let plan = Plan::parse_tag_values(find(ctx, request, args[0])?, &args[1..])?;
+    run(ctx, request, plan)
+}
+
+pub(super) fn read_cursor<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+    reply: &mut Reply<'_>,
+) -> Result<()> {
+    let args = &mut Args::new(args);
+    let (owner, id) = parse_cursor(ctx, request, args)?;
+    let (page, next) = ctx.shared().cursors.read(id, &owner, args, ctx.now().monotonic)?;
+    replies::write_cursor_page(&page, next, reply);
+    Ok(())
+}
+
+pub(super) fn delete_cursor<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    args: &[&[u8]],
+    reply: &mut Reply<'_>,
+) -> Result<()> {
+    let (owner, id) = parse_cursor(ctx, request, &mut Args::new(args))?;
+    ctx.shared().cursors.delete(id, &owner).map(|()| reply.ok())
+}
+
+fn parse_cursor<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &mut Args<'_>) -> Result<(Owner, u64)> {
+    let schema = find(ctx, request, args.bytes("the index")?)?;
+    Ok((owner(ctx, request, &schema), args.unsigned("the cursor")?))
+}
+
+fn owner<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, schema: &Schema) -> Owner {
+    let name = ctx.connection().map(|conn| conn.user_name().into()).unwrap_or_default();
+    Owner { db: request.db, index: schema.name().into(), name, rights: restricted_user(ctx).map(|user| user.rights.clone()) }
+}
+
+/// The cursor to open for the result, if the client wants one.
+fn opening<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: &Plan) -> Option<Opening> {
+    let (paging, owner) = (plan.paging?, owner(ctx, request, &plan.schema));
+    let tenant = ctx.tenant_of().unwrap_or_else(|| Tenant::User(owner.name.as_slice().into()));
+    Some(Opening { owner, tenant, paging, entropy: ctx.entropy(), at: ctx.now().monotonic })
+}
+
+fn find<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, name: &[u8]) -> Result<Arc<Schema>> {
+    ctx.shared().catalog.get().resolve(request.db, name).cloned().ok_or_else(|| unknown_index(name))
+}
+
+fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan) -> Result<()> {
+    if plan.partial.is_none() && ctx.spans_groups() {
+        plan.require_level(ctx.shared().feature_level())?;
+        run_on_groups(ctx, request.clone(), plan);
+    } else if plan.verb == Verb::Drop && !plan.deletes_documents {
+        definitions::remove(ctx, request.db, &plan.schema);
+    } else if let Some(first) = plan.corpus_plan() {
+        run_on_cores(ctx, request, first, Some(plan));
+    } else {
+        run_on_cores(ctx, request, plan, None);
+    }
+    Ok(())
+}
+
+fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, plan: Plan) {
+    let (client, mut opening) = (ctx.client(&request), opening(ctx, &request, &plan));
+    ctx.reply_from_task(move |network, shared| async move {
+        let (mut args, mut out, started_ns) = (Vec::from_iter(request.args().iter_from(0)), Vec::new(), network.now_ns());
+        // An alias may change while the groups are asked.
+        args[1] = plan.schema.name().as_bytes();
+        let merged = match plan.verb {
+            Verb::Drop if !plan.deletes_documents => Ok(Partial::default()),
+            _ => fanout::run(&network, &shared.groups, &client, &plan, &args).await,
+        };
+        if plan.verb == Verb::Drop && merged.is_ok() {
+            return client.define(&network, request.proto, &args[..2]).await;
+        }
+        opening.iter_mut().for_each(|opening| opening.at.0 += network.now_ns().saturating_sub(started_ns));
+        let reply = &mut Reply::new(&mut out, request.proto);
+        if let Err(error) = merged.and_then(|merged| Ok(write_result(&shared, &plan, merged, opening, reply)?)) {
+            reply.error(&error.to_string());
+        }
+        Ok(out)
+    });
+}
+
+/// If `next` is given, `plan` collects its statistics.
+fn run_on_cores<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan, next: Option<Plan>) {
+    let (command, db) = (request.command, request.db);
+    let reader = restricted_user(ctx).filter(|user| plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read));
+    let readable = reader.map(|user| -> KeyFilter { Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read)) });
+    let query = Arc::new(IndexQuery { request: request.clone(), plan: Arc::new(plan), readable });
+    let sent = ShardQuery::Index(query.clone());
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        if let Err(error) = gather(ctx, &query, next, responses, reply) {
+            reply.error(&error.to_string());
+        }
+    });
+    ctx.scatter(sent, then);
+}
+
+fn gather<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    query: &IndexQuery,
+    next: Option<Plan>,
+    responses: Vec<ShardResponse>,
+    reply: &mut Reply<'_>,
+) -> Result<()> {
+    let IndexQuery { request, plan, .. } = query;
+    let (mut merged, mut outcome, mut total_ns) = (Partial::default(), Ok(()), 0);
+    for response in responses {
+        let ShardResponse::Index { result, busy_ns } = response else { unreachable!("the query was for an index") };
+        total_ns += busy_ns;
+        outcome = outcome.and(*result).and_then(|partial| merged.merge(plan, partial));
+    }
+    ctx.count_deferred(request, total_ns, outcome.is_err());
+    outcome?;
+    match (plan.verb, next) {
+        (_, Some(next)) => run_on_cores(ctx, request, next.with_corpus(&merged), None),
+        _ if plan.partial.is_some() => reply.bulk(&merged.encode()),
+        (verb, _) if verb != Verb::Info && merged.partitions != Partitions::ALL => {
+            reply.error("TRYAGAIN some partitions have moved to another group")
+        }
+        (Verb::Drop, _) => definitions::remove(ctx, request.db, &plan.schema),
+        _ => {
+            let opening = opening(ctx, request, plan);
+            write_result(ctx.shared(), plan, merged, opening, reply)?;
+        }
+    }
+    Ok(())
+}
+
+fn write_result(shared: &SharedState, plan: &Plan, merged: Partial, opening: Option<Opening>, reply: &mut Reply<'_>) -> Result<()> {
+    if plan.verb == Verb::Info {
+        write_value(&search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3), reply);
+    } else if let Some(opening) = opening {
+        let (page, next) = shared.cursors.open(&shared.shares.cursor_bytes, opening, merged.into_page(plan)?)?;
+        replies::write_cursor_page(&page, next, reply);
+    } else {
+        replies::write_page(plan, &merged.into_page(plan)?, reply);
+    }
+    Ok(())
+}
