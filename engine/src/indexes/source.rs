@@ -4,6 +4,7 @@ use search::{Error, JsonKind, JsonVisitor, Result, Schema};
 use shards::indexing::HashView;
 use shards::json::{self, Budget, JsonView, Kind, Path};
 use shards::{Db, PartitionId, Shard};
+use std::cell::RefCell;
 
 // The search crate numbers partitions with a `u8`.
 const _: () = assert!(shards::key::PARTITION_COUNT == 256);
@@ -15,7 +16,8 @@ pub(super) struct Database<'a> {
 }
 
 struct StoredHash<'a>(HashView<'a>);
-struct StoredJson<'a>(JsonView<'a>);
+/// All paths share one budget per document.
+struct StoredJson<'a>(JsonView<'a>, RefCell<Budget>);
 struct StoredValue<'a>(json::Value<'a>);
 
 /// Fails if a field of an index of JSON documents has an invalid path.
@@ -45,7 +47,7 @@ impl search::Source for Database<'_> {
     }
 
     fn json(&self, key: &[u8]) -> Option<Box<dyn search::Json + '_>> {
-        Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?)))
+        Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?, RefCell::default())))
     }
 }
 
@@ -77,7 +79,7 @@ impl search::Json for StoredJson<'_> {
     }
 
     fn select(&self, path: &str, visit: JsonVisitor<'_>) -> Result<()> {
-        let matches = parse_path(path)?.select(self.0.root, &mut Budget::default()).map_err(|error| path_error(path, &error))?;
+        let matches = parse_path(path)?.select(self.0.root, &mut self.1.borrow_mut()).map_err(|error| path_error(path, &error))?;
         matches.into_iter().try_for_each(|value| visit(&StoredValue(value)))
     }
 }

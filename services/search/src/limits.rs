@@ -32,7 +32,7 @@ pub(crate) const PATTERN_BYTES_MAX: usize = 127;
 /// Vectors of one field in one JSON document.
 pub(crate) const VECTORS_MAX: usize = 128;
 /// The work units of the expressions and groups of one document, and of all steps after the merge. Neither can pause.
-pub(crate) const UNSLICED_UNITS_MAX: usize = 8 << 20;
+pub(crate) const UNSLICED_UNITS_MAX: usize = 4 << 20;
 
 /// The work of one slice. A unit is about one cache miss, or [`UNIT_BYTES`] of data.
 pub(crate) const SLICE_UNITS: usize = if cfg!(test) { 64 } else { 4096 };

@@ -6,7 +6,7 @@ use crate::args::{at_most, counted, name, number, quoted, refuse, unsupported};
 use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX};
 use crate::text::language::{DEFAULT_STOP_WORDS, Language};
 use crate::text::{Analyzer, TagOptions, fold_case};
-use crate::vector::{Element, VectorOptions};
+use crate::vector::{Element, LEVEL_3_COMPONENT_MAX, VectorOptions};
 use store::{Args, Error, FeatureLevel, Result};
 
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -103,7 +103,7 @@ impl Schema {
             schema.parse_option(args)?;
         }
         schema.analyzer.stop_words.sort_unstable();
-        schema.fields = parse_fields(args, schema.is_json)?;
+        schema.fields = parse_fields(args, &schema)?;
         Ok(schema)
     }
 
@@ -150,7 +150,7 @@ impl Schema {
             [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => return Err(unsupported(format_args!("option {}", quoted(option)))),
             _ => return Err(Error::syntax("expected SCHEMA ADD")),
         };
-        let fields = parse_fields(&mut Args::new(added), self.is_json)?;
+        let fields = parse_fields(&mut Args::new(added), self)?;
         let altered = Schema::from_stored(&[&split_stored(&self.encoded)?, added].concat());
         match altered {
             Ok(altered) if !altered.fields.iter().eq(self.fields.iter().chain(&fields)) => {
@@ -222,10 +222,10 @@ fn split_stored(mut bytes: &[u8]) -> Result<Vec<&[u8]>> {
     Ok(arguments)
 }
 
-fn parse_fields(args: &mut Args<'_>, is_json: bool) -> Result<Vec<Field>> {
+fn parse_fields(args: &mut Args<'_>, schema: &Schema) -> Result<Vec<Field>> {
     let mut fields: Vec<Field> = Vec::new();
     while fields.is_empty() || !args.is_empty() {
-        let field = Field::parse(args, is_json)?;
+        let field = Field::parse(args, schema)?;
         if fields.iter().any(|other| other.name == field.name) {
             return Err(Error::syntax(format!("Duplicate field in schema - {}", field.name.escape_debug())));
         }
@@ -236,14 +236,15 @@ fn parse_fields(args: &mut Args<'_>, is_json: bool) -> Result<Vec<Field>> {
 }
 
 impl Field {
-    fn parse(args: &mut Args<'_>, is_json: bool) -> Result<Field> {
+    fn parse(args: &mut Args<'_>, schema: &Schema) -> Result<Field> {
         let identifier = name(args, "a field name")?;
         let name = if args.keyword("AS") { name(args, "an alias")? } else { identifier.clone() };
         let kind = match args.one_of(&TYPES) {
-            Some("TAG") => Kind::Tag(TagOptions { separator: (!is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false }),
+            Some("TAG") => Kind::Tag(TagOptions { separator: (!schema.is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false }),
             Some("TEXT") => Kind::Text,
             Some("NUMERIC") => Kind::Numeric,
             Some("GEO") => Kind::Geo,
+            Some(_) if schema.rules == FeatureLevel::V3 => Kind::Vector(VectorOptions { component_max: LEVEL_3_COMPONENT_MAX, ..VectorOptions::parse(args)? }),
             Some(_) => Kind::Vector(VectorOptions::parse(args)?),
             None => return refuse(args, &format!("field {}: type", quoted(&name))),
         };

@@ -322,6 +322,18 @@ fn circles_match_by_distance() {
 }
 
 #[test]
+fn huge_components_are_indexed_from_level_4() {
+    let definition = words("i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2");
+    for (level, expected) in [(FeatureLevel::V3, "1 small d=1"), (FeatureLevel::V4, "2 small d=1 huge d=inf")] {
+        let mut fixture = Fixture::of(Schema::parse_at(level, &definition).unwrap());
+        fixture.put("small", &[("v", &blob(&[1.0, 0.0]))]);
+        fixture.put("huge", &[("v", &blob(&[f32::MAX, f32::MIN]))]);
+        fixture.settle();
+        assert_eq!(fixture.show(Verb::Search, "*=>[KNN 2 @v $v AS d]", "RETURN 1 d"), expected);
+    }
+}
+
+#[test]
 fn every_component_type_decodes() {
     let float64 = [(-2_f64).to_le_bytes(), 3_f64.to_le_bytes()].concat();
     for (element, bytes, expected) in [

@@ -7,8 +7,8 @@ use store::{Args, Error, Result};
 
 /// The largest `EF_RUNTIME`.
 pub(crate) const EF_RUNTIME_MAX: usize = 100_000;
-/// Larger components could make a distance overflow.
-const COMPONENT_MAX: f32 = 1e16;
+/// The limit in an index with the rules of level 3. Larger components can make a distance infinite.
+pub(crate) const LEVEL_3_COMPONENT_MAX: f32 = 1e16;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Metric {
@@ -34,7 +34,8 @@ impl Metric {
             Metric::L2 => <f32 as SpatialSimilarity>::l2sq(a, b),
             Metric::InnerProduct => <f32 as SpatialSimilarity>::dot(a, b).map(|dot| 1.0 - dot),
         };
-        distance.expect("a field's vectors have one length") as f32
+        // An inner product that overflows in both directions is NaN.
+        (distance.expect("a field's vectors have one length") as f32).min(f32::INFINITY)
     }
 }
 
@@ -80,6 +81,7 @@ impl Element {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct VectorOptions {
     pub(crate) element: Element,
+    pub(crate) component_max: f32,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
     pub(crate) is_hnsw: bool,
@@ -125,7 +127,7 @@ impl VectorOptions {
         let (Some(element), Some(dimensions), Some(metric)) = (element, dimensions, metric) else {
             return Err(Error::syntax("a VECTOR field needs TYPE, DIM and DISTANCE_METRIC"));
         };
-        Ok(VectorOptions { element, dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
+        Ok(VectorOptions { element, component_max: f32::MAX, dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
     }
 
     /// Decodes and normalizes little-endian components.
@@ -140,8 +142,8 @@ impl VectorOptions {
 
     /// Validates the components, and scales them to unit length for the cosine metric.
     pub(crate) fn normalize(&self, vector: &mut [f32]) -> Result<()> {
-        if !vector.iter().all(|component| component.abs() <= COMPONENT_MAX) {
-            return Err(Error::syntax(format!("a vector component is NaN or exceeds {COMPONENT_MAX:e}")));
+        if !vector.iter().all(|component| component.abs() <= self.component_max) {
+            return Err(Error::syntax(format!("a vector component is NaN or exceeds {:e}", self.component_max)));
         }
         if self.metric == Metric::Cosine {
             let length = vector.iter().map(|component| f64::from(*component).powi(2)).sum::<f64>().sqrt();

@@ -113,7 +113,7 @@ impl<T> Execution<T> {
         if !candidates.is_complete() {
             return Ok(false);
         }
-        let scoring = plan.scoring.as_ref().filter(|_| !matches!(plan.collector, Collector::Top(_, 0)) || !plan.row_steps.is_empty());
+        let scoring = plan.needed_scoring();
         let (row_cost, cost) = (row_cost(plan, index, result), cost + scoring.map_or(0, |scoring| scoring.cost(&plan.query.words)));
         let (mut batch, mut taken) = (RoaringBitmap::new(), 0);
         for id in &candidates.ids {

@@ -46,6 +46,23 @@ impl<'a, 'p> Lexer<'a, 'p> {
         self.expect(quote).map(|()| Some(text))
     }
 
+    /// If plain words in single quotes are next, hides all that follows them. Returns the text for [`Lexer::leave_quotes`].
+    pub(super) fn enter_quotes(&mut self) -> Option<&'a [u8]> {
+        if self.peek() != Some(b'\'') {
+            return None;
+        }
+        let (text, start) = (self.text, self.at + 1);
+        self.at = start;
+        let is_plain = !self.literal(b"'$()[]{}|@:;,\"~%=<>!").trim_ascii().is_empty() && self.rest().starts_with(b"'");
+        (self.text, self.at) = if is_plain { (&text[..self.at], start) } else { (text, start - 1) };
+        is_plain.then_some(text)
+    }
+
+    pub(super) fn leave_quotes(&mut self, text: &'a [u8]) -> Result<()> {
+        self.text = text;
+        self.expect("'")
+    }
+
     /// Reads `w'pattern'` with its backslashes, if it is next.
     pub(super) fn wildcard(&mut self) -> Result<Option<Vec<u8>>> {
         if !self.eat("w'") {

@@ -13,7 +13,7 @@ use crate::limits::{CLAUSES_MAX, FIELDS_MAX, TIMEOUT_MS_MAX};
 use crate::text::language::Language;
 use crate::{Partitions, Plan, Schema, Verb};
 use std::collections::BTreeSet;
-use store::{Args, Error, Result};
+use store::{Args, Error, FeatureLevel, Result};
 
 /// Asks another group for the statistics of a ranked query.
 pub(super) const COUNT_TERMS: &str = "_COUNT_TERMS";
@@ -74,6 +74,7 @@ impl<'a> Options<'a> {
             Verb::Drop => &[[&["DD", ""], &[]]],
         };
         let mut options = Options::default();
+        options.syntax.groups_single_quotes = schema.rules > FeatureLevel::V3;
         while !args.is_empty() {
             let newer = allowed.iter().find_map(|[_, newer]| args.one_of(newer));
             options.level_4_feature = options.level_4_feature.or(newer);
@@ -100,6 +101,7 @@ impl<'a> Options<'a> {
             "DIALECT" => {
                 let Some(dialect) = args.one_of(&["1", "2", "3", "4"]) else { return refuse(args, option) };
                 (syntax.is_dialect_1, self.returns_all_matches) = (dialect == "1", dialect >= "3");
+                syntax.groups_single_quotes = syntax.is_dialect_1;
                 self.level_4_feature = self.level_4_feature.or(syntax.is_dialect_1.then_some("DIALECT 1"));
             }
             "VERBATIM" => syntax.is_verbatim = true,

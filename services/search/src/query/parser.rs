@@ -42,6 +42,8 @@ pub(super) struct Query {
 #[derive(Default)]
 pub(super) struct Syntax {
     pub(super) is_dialect_1: bool,
+    /// Whether `'a b'` is `(a b)`, as in Redis's default dialect, instead of a phrase.
+    pub(super) groups_single_quotes: bool,
     pub(super) is_verbatim: bool,
     pub(super) keeps_stop_words: bool,
     pub(super) language: Option<Language>,
@@ -147,6 +149,11 @@ impl Parser<'_, '_> {
         } else if self.lexer.eat("(") {
             let inner = self.group(scope, depth + 1)?;
             self.lexer.expect(")").map(|()| inner)?
+        } else if self.syntax.groups_single_quotes
+            && let Some(text) = self.lexer.enter_quotes()
+        {
+            let inner = self.group(scope, depth + 1)?;
+            self.lexer.leave_quotes(text).map(|()| inner.or(Some(Filter::NONE)))?
         } else if self.lexer.eat_all(&["ismissing(", "@"]) {
             let field = self.field(None)?;
             self.lexer.expect(")").map(|()| Some(Filter::Missing(field)))?

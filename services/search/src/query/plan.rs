@@ -219,7 +219,7 @@ impl Plan {
     /// The plan that must run first, if the scores depend on statistics. Its merged result goes to [`Plan::with_corpus`].
     #[doc(hidden)]
     pub fn corpus_plan(&self) -> Option<Plan> {
-        let scoring = self.scoring.as_ref().filter(|_| !matches!(self.collector, Collector::Corpus | Collector::Top(_, 0)))?;
+        let scoring = self.needed_scoring()?;
         (scoring.scorer != Scorer::DocScore && scoring.corpus.is_none()).then(|| Plan { collector: Collector::Corpus, ..self.clone() })
     }
 
@@ -238,6 +238,15 @@ impl Plan {
             Some(corpus) => vec![CORPUS.into(), corpus.counts().flat_map(u64::to_le_bytes).collect()],
             None => Vec::new(),
         }
+    }
+
+    /// `None` if no score is read, as when only the matches are counted.
+    pub(super) fn needed_scoring(&self) -> Option<&Scoring> {
+        self.scoring.as_ref().filter(|_| match self.collector {
+            Collector::Corpus => false,
+            Collector::Top(_, 0) => !self.row_steps.is_empty(),
+            _ => true,
+        })
     }
 
     /// Turns clauses into inputs and steps. A KNN query's distance becomes column 0.

@@ -18,6 +18,9 @@ const QUERIES: &[(&str, &str, &str)] = &[
     ("shoe", "", "2 b a"),
     ("shoe", "VERBATIM", "0"),
     ("\"shoe\"", "", "0"),
+    ("@title:'shoe run*'", "", "1 b"),
+    ("'shoe'", "DIALECT 2", "0"),
+    ("'test, e-mail'", "", "1 c"),
     ("runs", "", "2 b c"),
     ("running", "LANGUAGE german", "1 b"),
     ("@code:run", "", "0"),
@@ -93,6 +96,7 @@ fn level_3_indexes_keep_their_rules_and_order() {
     for (query, options, expected) in [
         ("shoe", "", "0"),
         ("shoes", "", "2 a b"),
+        ("'shoes running'", "", "0"),
         ("shoes", "WITHSCORES", "2 b a"),
         ("the road", "", "2 b c"),
         ("the wool", "", "0"),
