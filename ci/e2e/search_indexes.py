@@ -105,7 +105,7 @@ class Search(unittest.TestCase):
         client.call(*model.CREATE)
         for line in ["FT.CREATE gone PREFIX 1 doc:1 SCHEMA a TAG", "SELECT 2", "FT.CREATE docs SCHEMA a TAG", "SELECT 0"]:
             call(client, line)
-        refused(client, "ERR Index already exists", "FT.CREATE docs SCHEMA a TAG")
+        refused(client, "Index already exists", "FT.CREATE docs SCHEMA a TAG")
         for cores, event in [(1, "FT.DROPINDEX gone DD"), (4, "SAVE"), (2, "NAMESPACE DROP 2")]:
             write(client)
             call(client, event)

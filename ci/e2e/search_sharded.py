@@ -53,6 +53,18 @@ def check_shared_calls(first: Node, second: Node) -> None:
             wait_for(f"{expected} calls", lambda: calls_in_use() == expected)  # noqa: B023 - called within the iteration
 
 
+def check_definitions_and_cursors(first: Node, second: Node, hashes: model.Hashes) -> None:
+    second.call(*"FT.CREATE growing PREFIX 1 doc: SCHEMA tag TAG".split())
+    second.call(*"FT.ALIASADD current growing".split())
+    second.call(*"FT.ALTER current SCHEMA ADD n NUMERIC".split())
+    page, cursor = second.call(*"FT.AGGREGATE current @n>=0 LOAD 1 __key WITHCURSOR COUNT 7".split())
+    rest, cursor = second.call("FT.CURSOR", "READ", "current", cursor, "COUNT", 1000)
+    assert [row[1] for row in page[1:] + rest[1:]] == sorted(key for key, fields in hashes.items() if int(fields.get(b"n", -1)) >= 0)
+    assert (len(page), cursor) == (8, 0)
+    first.call("FT.DROPINDEX", "current")
+    assert second.call("FT._LIST") == [b"docs"]
+
+
 def main() -> None:
     flags = ["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]
     with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=flags) as cluster:
@@ -74,6 +86,7 @@ def main() -> None:
             assert client.call("AUTH", "tenant", "x") == b"OK"
             model.check(client.call, {key: fields for key, fields in hashes.items() if key.startswith(b"doc:1")}, rng)
 
+        check_definitions_and_cursors(first, second, hashes)
         check_shared_calls(first, second)
 
         first.call(*"FT.CREATE some PREFIX 1 doc:2 SCHEMA tag TAG".split())

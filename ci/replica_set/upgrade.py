@@ -29,6 +29,7 @@ WORKLOAD: list[tuple[str, str, object]] = [
 ]
 LARGE_RANGE = 10_500
 NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
+NEW_COMMANDS += ["FT.CREATE places SCHEMA at GEO", "FT.ALIASADD current docs", "FT.ALTER docs SCHEMA ADD tag TAG"]
 
 
 class Load(threading.Thread):

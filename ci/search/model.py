@@ -1,5 +1,6 @@
 """Random writes and queries, and a brute-force model that answers the queries from the hashes themselves."""
 
+import math
 import random
 import struct
 from collections.abc import Callable
@@ -88,6 +89,35 @@ def check(call: Call, hashes: Hashes, rng: random.Random, filters: int = 4) -> N
         assert page == [len(matches), *(key for _, key in by_number[3:23])], (query, page)
         check_vectors(call, query, matches, vector(rng))
         check_groups(call, query, matches)
+    check_scores(call, hashes, rng.sample(WORDS, 2))
+    check_tags(call, hashes)
+
+
+def check_scores(call: Call, hashes: Hashes, words: list[str]) -> None:
+    """BM25 over all of `hashes`, however they are spread over cores and groups. A word occurs at most once in a text."""
+    texts = {key: fields.get(b"text", b"").decode().lower().split() for key, fields in hashes.items()}
+    expected: dict[bytes, float] = {}
+    for word in words:
+        matches = [key for key, text in texts.items() if word in text]
+        for key in matches:
+            idf = math.log(1 + (len(texts) - len(matches) + 0.5) / (len(matches) + 0.5))
+            relative_length = len(texts[key]) * len(texts) / sum(map(len, texts.values()))
+            expected[key] = expected.get(key, 0) + idf * 2.2 / (1 + 1.2 * (0.25 + 0.75 * relative_length))
+    reply = call("FT.SEARCH", "docs", "|".join(words), "NOCONTENT", "WITHSCORES", "LIMIT", 0, 10000)
+    scores = {key: float(score) for key, score in pairs(reply[1:]).items()}
+    assert scores.keys() == expected.keys() and all(math.isclose(scores[key], expected[key]) for key in scores), (words, reply)
+    assert list(scores) == sorted(scores, key=lambda key: (-scores[key], key)), reply
+
+
+def check_tags(call: Call, hashes: Hashes) -> None:
+    numbers: dict[bytes, set[int]] = {}
+    for fields in hashes.values():
+        for tag in fields[b"tag"].split(b",") if b"tag" in fields else []:
+            numbers.setdefault(tag, set()).update([abs(int(fields[b"n"]))] if b"n" in fields else [])
+    assert call("FT.TAGVALS", "docs", "tag") == sorted(numbers)
+    steps = "FILTER exists(@tag) APPLY split(@tag) AS each APPLY abs(@n) AS size GROUPBY 1 @each REDUCE COUNT_DISTINCT 1 @size"
+    reply = call("FT.AGGREGATE", "docs", "*", *steps.split())
+    assert {row[1]: int(row[3]) for row in reply[1:]} == {tag: len(sizes) for tag, sizes in numbers.items()}, reply
 
 
 def check_vectors(call: Call, query: str, matches: Hashes, center: bytes) -> None:

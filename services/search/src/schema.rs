@@ -240,11 +240,15 @@ impl Field {
         let identifier = name(args, "a field name")?;
         let name = if args.keyword("AS") { name(args, "an alias")? } else { identifier.clone() };
         let kind = match args.one_of(&TYPES) {
-            Some("TAG") => Kind::Tag(TagOptions { separator: (!schema.is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false }),
+            Some("TAG") => {
+                Kind::Tag(TagOptions { separator: (!schema.is_json).then_some(b','), is_case_sensitive: false, indexes_empty: false })
+            }
             Some("TEXT") => Kind::Text,
             Some("NUMERIC") => Kind::Numeric,
             Some("GEO") => Kind::Geo,
-            Some(_) if schema.rules == FeatureLevel::V3 => Kind::Vector(VectorOptions { component_max: LEVEL_3_COMPONENT_MAX, ..VectorOptions::parse(args)? }),
+            Some(_) if schema.rules == FeatureLevel::V3 => {
+                Kind::Vector(VectorOptions { component_max: LEVEL_3_COMPONENT_MAX, ..VectorOptions::parse(args)? })
+            }
             Some(_) => Kind::Vector(VectorOptions::parse(args)?),
             None => return refuse(args, &format!("field {}: type", quoted(&name))),
         };

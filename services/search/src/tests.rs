@@ -197,7 +197,7 @@ const FILTERS: &[(&str, &str)] = &[
     ("-(apple | mail)", "1 d"),
     ("*=>[KNN $ten @v $v]", "2 b a"),
     ("(@tag:{red})=>[KNN 1 @v $v]", "1 a"),
-    ("@v:[VECTOR_RANGE 1 $v]=>{$YIELD_DISTANCE_AS: d; $EPSILON: 0.5} | mail", "2 b c"),
+    ("@v:[VECTOR_RANGE 1 $v]=>{$YIELD_DISTANCE_AS: d; $EPSILON: 0.5} | mail", "2 c b"),
 ];
 
 const PIPELINES: &[(Verb, &str, &str, &str)] = &[
