@@ -1,4 +1,4 @@
-"""The search API of redis-py, and RedisVL's index and semantic cache, against the server in COREWHEEL."""
+"""The search API of redis-py, and RedisVL's indexes, queries and extensions, against the server in COREWHEEL."""
 
 # RedisVL is installed only for this suite.
 # mypy: disable-error-code="import-not-found,import-untyped"
@@ -16,9 +16,11 @@ from redis.commands.search.field import NumericField, TagField, TextField, Vecto
 from redis.commands.search.index_definition import IndexDefinition, IndexType
 from redis.commands.search.query import NumericFilter, Query
 from redisvl.extensions.cache.llm import SemanticCache
+from redisvl.extensions.message_history import SemanticMessageHistory
+from redisvl.extensions.router import Route, SemanticRouter
 from redisvl.index import SearchIndex
-from redisvl.query import CountQuery, FilterQuery, VectorQuery, VectorRangeQuery
-from redisvl.query.filter import Num, Tag, Text
+from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, TextQuery, VectorQuery, VectorRangeQuery
+from redisvl.query.filter import Geo, GeoRadius, Num, Tag, Text
 from redisvl.utils.vectorize import CustomVectorizer
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -59,8 +61,10 @@ class Defaults(unittest.TestCase):
 
         request: Any = AggregateRequest("*").group_by("@kind", reducers.count().alias("n"), reducers.avg("@price").alias("mean"))
         self.assertEqual(index.aggregate(request.sort_by(Desc("@mean"), max=1)).rows, [[b"kind", b"odd", b"n", b"10", b"mean", b"10"]])
-        with self.assertRaisesRegex(redis.ResponseError, "HIGHLIGHT"):
-            index.search(Query("wool").highlight())
+        self.assertEqual(index.search(Query("socks 3").highlight(["title"])).docs[0].title, "Wool <b>sock</b> <b>3</b>")
+        first = index.aggregate(AggregateRequest("*").load("@sku").cursor(count=15, max_idle=2.5))
+        self.assertEqual([len(first.rows), len(index.aggregate(first.cursor).rows)], [15, 5])
+        self.assertEqual(set(index.tagvals("kind")), {b"a-b c", b"odd"})
         index.dropindex(delete_documents=True)
         self.assertEqual(self.client.dbsize(), 0)
 
@@ -82,6 +86,39 @@ class Defaults(unittest.TestCase):
         self.assertEqual((index.listall(), index.clear()), (["items"], 20))
         index.delete()
         self.assertFalse(index.exists())
+
+    def test_redisvl_text_and_hybrid_queries(self) -> None:
+        fields: list[Any] = [{"name": name, "type": kind} for name, kind in [("title", "text"), ("kinds", "tag"), ("at", "geo")]]
+        fields.append({"name": "v", "type": "vector", "attrs": {"algorithm": "flat", "dims": 2, "datatype": "float16"}})
+        definition = {"name": "shop", "prefix": "shop", "storage_type": "json"}
+        index = SearchIndex.from_dict({"index": definition, "fields": fields}, redis_client=self.client)
+        index.create()
+        index.load([
+            {"title": "Running shoes", "kinds": ["sport", "feet"], "at": "2.35,48.85", "v": [0, 1]},
+            {"title": "A box for a shoe, a hat and other things", "kinds": ["home"], "at": "-0.13,51.51", "v": [1, 1]},
+            {"title": "Wool socks", "kinds": ["feet"], "at": "2.36,48.86", "v": [1, 0]},
+        ])  # fmt: skip
+        self.assertEqual(SearchIndex.from_existing("shop", redis_client=self.client).schema.to_dict(), index.schema.to_dict())
+        options: dict[str, Any] = {"return_fields": ["title"], "stopwords": None}
+        for query, expected in [
+            (TextQuery("the shoes", "title", **options), "Running A"),
+            (TextQuery("shoes socks", "title", text_weights={"socks": 0.1}, **options), "Running A Wool"),
+            (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.1, dtype="float16", **options), "Running A Wool"),
+            (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.9, dtype="float16", **options), "Wool A Running"),
+            (FilterQuery((Geo("at") == GeoRadius(2.35, 48.85, 5)) & (Tag("kinds") != "sport"), ["title"]), "Wool"),
+            (FilterQuery(Text("title") % "%%sokcs%%", ["title"]), "Wool"),
+        ]:
+            self.assertEqual([row["title"].split()[0] for row in index.query(query)], expected.split(), query)
+
+    def test_redisvl_router_and_history(self) -> None:
+        options = {"vectorizer": CustomVectorizer(letter_counts), "redis_client": self.client}
+        routes = [Route(name=name, references=[text], distance_threshold=0.2) for name, text in [("hi", "hello"), ("bye", "goodbye")]]
+        router = SemanticRouter(name="topics", routes=routes, **options)
+        self.assertEqual([router(text).name for text in ("helo", "good by", "zzz")], ["hi", "bye", None])
+        history = SemanticMessageHistory(name="chat", **options)
+        history.add_messages([{"role": "user", "content": "capital of France"}, {"role": "assistant", "content": "Buzz"}])
+        self.assertEqual(history.get_relevant("the capital of France?", as_text=True), ["capital of France"])
+        self.assertEqual(history.get_recent(top_k=1, as_text=True), ["Buzz"])
 
     def test_redisvl_semantic_cache(self) -> None:
         options = {"vectorizer": CustomVectorizer(letter_counts), "filterable_fields": [{"name": "user", "type": "tag"}]}
