@@ -206,11 +206,10 @@ impl<'t> Parser<'t> {
     #[inline(always)]
     fn plain_text(&mut self) -> Result<&'t [u8], Problem> {
         let rest = &self.text[self.at..];
-        let is_plain = |chunk: &&[u8; 16]| !chunk.iter().fold(false, |any, byte| any | needs_escape(*byte));
-        let skipped = 16 * rest.as_chunks().0.iter().take_while(is_plain).count();
+        let skipped = 8 * rest.as_chunks().0.iter().position(|word| !is_plain_ascii(*word)).unwrap_or(rest.len() / 8);
         let plain = &rest[..rest[skipped..].iter().position(|byte| needs_escape(*byte)).map_or(rest.len(), |len| skipped + len)];
         self.grow(plain.len())?;
-        if !plain.is_ascii()
+        if !plain[skipped..].is_ascii()
             && let Err(error) = str::from_utf8(plain)
         {
             self.at += error.valid_up_to();
@@ -219,6 +218,15 @@ impl<'t> Parser<'t> {
         self.at += plain.len();
         Ok(plain)
     }
+}
+
+/// Whether eight bytes are all ASCII that needs no escape.
+#[inline(always)]
+fn is_plain_ascii(bytes: [u8; 8]) -> bool {
+    let (word, each) = (u64::from_le_bytes(bytes), |byte: u8| u64::from_ne_bytes([byte; 8]));
+    // Subtraction sets the high bit of the first ASCII byte that is below the subtrahend.
+    let is_equal = |byte: u8| (word ^ each(byte)).wrapping_sub(each(1));
+    (word | word.wrapping_sub(each(b' ')) | is_equal(b'"') | is_equal(b'\\')) & each(0x80) == 0
 }
 
 /// Decodes the escape at `text[*at..]`, and advances `at` past it.

@@ -1,7 +1,7 @@
 //! The large form of a document.
 //!
 //! A value of up to [`INLINE_BYTES_MAX`] stays encoded inside its parent. A longer one is replaced there by a link: a string to a block of
-//! its own, and a container to a *node*, which lists the blocks that hold its children. A block has about 16 children, so finding one
+//! its own, and a container to a *node*, which lists the blocks that hold its children. A block has few children, so finding one
 //! takes a hash lookup or a binary search, and then a short scan.
 //!
 //! A node has at least one block, and only a node's sole block can be empty.
@@ -26,9 +26,14 @@ const NO_NODE: u32 = u32::MAX;
 /// The owner of an unused block.
 const FREE: u32 = u32::MAX - 1;
 
-/// Whether these children may share a block. More than 16 may if they are tiny, so that the block's own size stays a small part.
+/// Whether these children may share a block. Fewer are quicker to search and to copy, but a block needs enough bytes to outweigh its own.
 fn fits_block(count: u32, bytes: usize) -> bool {
-    count <= 1 || bytes <= if count <= 16 { 2048 } else { 128 }
+    match count {
+        0..=1 => true,
+        2..=4 => bytes <= 2048,
+        5..=16 => bytes <= 256,
+        _ => bytes <= 128,
+    }
 }
 
 pub(crate) struct Tree {
@@ -150,7 +155,10 @@ impl Tree {
     /// The block with the child at `index`, or the last if there is none, and the blocks after it.
     #[inline]
     pub(super) fn blocks_from<'n>(&self, node: &'n Node, index: usize) -> (u32, &'n [u32]) {
-        let position = self.position(node, index);
+        // Elements tend to be alike, and then all blocks but the last have as many.
+        let guess = index as u32 / self.block(node.blocks[0]).count.max(1);
+        let holds = |id: &u32| index.wrapping_sub(self.block(*id).first as usize) < self.block(*id).count as usize;
+        let position = if node.blocks.get(guess as usize).is_some_and(holds) { guess as usize } else { self.position(node, index) };
         (node.blocks[position], &node.blocks[position + 1..])
     }
 

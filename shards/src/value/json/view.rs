@@ -102,8 +102,8 @@ impl<'a> Value<'a> {
         self.seek(0)
     }
 
-    /// The member of an object with this name. O(1).
-    #[inline]
+    /// The member of an object with this name. O(1) in a stored document.
+    #[inline(always)]
     pub fn get(self, name: &[u8]) -> Option<Value<'a>> {
         if self.tag() != Tag::Object {
             return None;
@@ -113,6 +113,7 @@ impl<'a> Value<'a> {
     }
 
     /// The element of an array at `index`, which counts from the end if it is negative. O(log n).
+    #[inline]
     pub fn at(self, index: i64) -> Option<Value<'a>> {
         let index = usize::try_from(if index < 0 { index + self.count() as i64 } else { index }).ok()?;
         if self.tag() == Tag::Array { self.seek(index).next().map(|(_, value)| value) } else { None }
@@ -124,7 +125,7 @@ impl<'a> Value<'a> {
     }
 
     /// The children from `index` on. If there are none, the cursor is at the end of the container.
-    #[inline]
+    #[inline(always)]
     pub(super) fn seek(self, index: usize) -> Cursor<'a> {
         let is_object = self.tag() == Tag::Object;
         let (mut run, later_blocks, skipped) = match self.node() {
@@ -139,23 +140,25 @@ impl<'a> Value<'a> {
     }
 
     /// Whether two values are the same, apart from the order of members. With `is_strict`, an integer equals no other number.
+    /// Only `self` may be a long [`Document`](super::Document), in which finding a member takes linear time.
     pub(crate) fn equals(self, other: Value<'_>, is_strict: bool, budget: &mut Budget) -> Result<bool, Error> {
         budget.spend_on(self.text().len().min(other.text().len()))?;
         if let Some((left, right)) = self.as_number().zip(other.as_number()) {
             budget.spend_on(4 * (left.0.len() + right.0.len()))?;
             return Ok((!is_strict || left.is_integer() == right.is_integer()) && left.compare(right).is_eq());
         }
-        if self.kind() != other.kind() || self.text() != other.text() || self.count() != other.count() {
+        if self.kind() != other.kind() || self.text() != other.text() {
             return Ok(false);
         }
-        for ((name, child), element) in self.members().zip(other.children()) {
+        let mut others = other.children();
+        for (name, child) in self.members() {
             budget.spend_on(name.len())?;
-            match if self.tag() == Tag::Object { other.get(name) } else { Some(element) } {
+            match others.next().and_then(|element| if self.tag() == Tag::Object { other.get(name) } else { Some(element) }) {
                 Some(counterpart) if child.equals(counterpart, is_strict, budget)? => {}
                 _ => return Ok(false),
             }
         }
-        Ok(true)
+        Ok(others.next().is_none())
     }
 
     /// The smaller of `max` and the value's size; see [`encoding::size`]. O(`max`).

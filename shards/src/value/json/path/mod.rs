@@ -85,7 +85,9 @@ impl Path {
     /// # Errors
     /// If the budget runs out.
     pub fn select<'a>(&self, root: Value<'a>, budget: &mut Budget) -> Result<Vec<Value<'a>>, Error> {
-        select(&self.segments, root, root, budget)
+        let matches = select(&self.segments, root, root, budget)?;
+        // Commands allocate memory for each match.
+        budget.spend(3 * matches.len()).map(|()| matches)
     }
 
     /// Like [`Path::select`], without repeats.

@@ -4,6 +4,7 @@ use super::filter::{Filter, Operand, Pattern, Query};
 use super::{Path, Segment, Selector};
 use crate::value::json::encoding::Tag;
 use crate::value::json::parse::{Problem, unescape};
+use crate::value::json::tree::INLINE_BYTES_MAX;
 use crate::value::json::{Document, Error, Value};
 use std::cmp::Ordering;
 
@@ -251,7 +252,10 @@ impl Parser<'_> {
         }
         match self.quoted()? {
             Some(text) => Ok(Operand::Literal(Document::of(Tag::of_string(&text), &text))),
-            None => Document::parse_at(self.text, &mut self.at).map(Operand::Literal),
+            None => match Document::parse_at(self.text, &mut self.at)? {
+                literal if literal.packed.len() > INLINE_BYTES_MAX => Err("an array or object of more than 1 KiB ends"),
+                literal => Ok(Operand::Literal(literal)),
+            },
         }
     }
 }

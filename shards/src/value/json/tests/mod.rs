@@ -121,6 +121,7 @@ fn a_refused_write_changes_nothing() {
         ("JSON.DEL k $..*..*..*..*".into(), "steps"),
         ("JSON.DEL k $[?(@=~'x{50}y')]".into(), "steps"),
         (format!("JSON.DEL k $[?{}@]", "!".repeat(40)), "32 levels"),
+        (format!("JSON.DEL k $[?@=={}]", array(600, |_| "1".into())), "1 KiB"),
         (format!("JSON.DEL k ${}", ".a".repeat(9000)), "16 KiB"),
     ] {
         let reply = run(&mut shard, &line);
@@ -165,7 +166,7 @@ fn writes_reach_the_index_feed() {
 fn large_document_is_freed_incrementally() {
     let mut shard = shard_with(&array(300, |_| object(100, |_| string(10))));
     run(&mut shard, "DEL k");
-    let ticks = (0..).take_while(|_| shard.tick(NOW, 100) > 0).count();
+    let ticks = (0..).take_while(|_| shard.tick(NOW, 100) > 0 || shard.removed_large_now() > 0).count();
     assert!(ticks >= 10, "{ticks}");
     assert_eq!((shard.removed_large_now(), shard.larges.directory_bytes()), (0, 0));
     shard.check();

@@ -71,7 +71,7 @@ impl Model {
                 1 => format!("[{index}::2]"),
                 _ => format!("[{index}]"),
             };
-            let is_index = |at: usize| at == index || (form == 1 && at > index && (at - index) % 2 == 0);
+            let is_index = |at: usize| at == index || (form == 1 && at > index && (at - index).is_multiple_of(2));
             let test = |at: usize, name: &str| form == 0 || (name == wanted && (!name.is_empty() || is_index(at)));
             for location in std::mem::take(&mut locations) {
                 self.at(&location).find(&location, is_recursive, &test, &mut locations);
