@@ -90,7 +90,7 @@ REPLAYS = [
     ("redis-benchmark", [("CONFIG GET save", listing("save")), ("CONFIG GET appendonly", listing("appendonly"))]),
     ("redis_exporter", [("CLIENT SETNAME redis_exporter", OK), ("CONFIG GET *", ANY), ("INFO ALL", text(r"# Commandstats|# Keyspace")), ("LATENCY LATEST", ARRAY),
                         ("SLOWLOG LEN", INTEGER), ("SLOWLOG GET 1", ARRAY), ("LATENCY HISTOGRAM", ANY), ("CLIENT LIST", text(r"id=\d+ addr=.* name=redis_exporter"))]),
-    ("Redis Insight", [("MODULE LIST", exactly([])), ("COMMAND INFO get", Wanted("one description", lambda reply: isinstance(reply, list) and len(reply) == 1 and reply[0][0] == b"get" and reply[0][1] == 2)),
+    ("Redis Insight", [("MODULE LIST", Wanted("a list of modules", lambda reply: isinstance(reply, list))), ("COMMAND INFO get", Wanted("one description", lambda reply: isinstance(reply, list) and len(reply) == 1 and reply[0][0] == b"get" and reply[0][1] == 2)),
                        ("INFO memory", text(r"used_memory:\d+")), ("CONFIG GET databases", listing("databases")), ("CLIENT LIST", text(r"id=\d+")), ("DBSIZE", INTEGER),
                        ("SCAN 0 MATCH * COUNT 100 TYPE string", ARRAY), ("MEMORY USAGE nothing", exactly(None))]),
     ("redis-cli", [("COMMAND DOCS", Wanted("documentation of at least 60 commands", lambda reply: len(reply) >= 60))]),

@@ -47,6 +47,11 @@ def fixture_opens(root: Path, version: int) -> None:
         check_directory(root / name, expected, *flags)
 
 
+def json_documents_open(root: Path) -> None:
+    unpack("formats/v4-json.tar.xz", root)
+    check_directory(root / "plain", json.loads((root / "expected.json").read_text()), has_namespace=False)
+
+
 def version_1_is_upgraded(root: Path) -> None:
     unpack("released/0.1.0/data.tar.xz", root)
     directory = root / "plain"
@@ -76,7 +81,7 @@ def a_later_version_is_refused(root: Path) -> None:
 
 
 def main() -> None:
-    for case in (later_versions_open, version_1_is_upgraded, a_later_version_is_refused):
+    for case in (later_versions_open, json_documents_open, version_1_is_upgraded, a_later_version_is_refused):
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__)

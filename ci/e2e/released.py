@@ -93,6 +93,7 @@ def read_key(client: resp.Client, key: bytes) -> list[Any]:
         "set": lambda: sorted(call("SMEMBERS")),
         "zset": lambda: call("ZRANGE", 0, -1, "WITHSCORES"),
         "hash": hash_fields,
+        "ReJSON-RL": lambda: call("JSON.GET"),
         "stream": lambda: [call("XRANGE", "-", "+"), *(call("XPENDING", group[1]) for group in call("XINFO GROUPS"))],
     }
     kind = call("TYPE")

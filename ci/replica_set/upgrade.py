@@ -29,6 +29,7 @@ WORKLOAD: list[tuple[str, str, object]] = [
 ]
 LARGE_RANGE = 10_500
 NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
+NEW_COMMANDS += ["JSON.SET document $ {}", "JSON.MSET {a}document $ 1 {b}document $ 2", "ACL SETUSER documents +@json"]
 
 
 class Load(threading.Thread):

@@ -23,10 +23,10 @@ import threading
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
 
-from conformance.suites import programs, redis_py, silence, tcl, tcl_own
+from conformance.suites import programs, redis_py, redis_py_json, silence, tcl, tcl_own
 from judge.server import Server
 
-SUITES = {"tcl": tcl, "tcl_own": tcl_own, "redis_py": redis_py, "programs": programs}
+SUITES = {"tcl": tcl, "tcl_own": tcl_own, "redis_py": redis_py, "redis_py_json": redis_py_json, "programs": programs}
 HERE = os.path.dirname(os.path.abspath(__file__))
 HOME = os.path.abspath(os.path.join(HERE, "../../../target/conformance/suites"))
 
@@ -47,6 +47,10 @@ def counted(name, suite, folder, area, reference):
         if starts_servers(suite):
             found = suite.run(folder, reference, area)
             passed = passes(found)
+        elif not getattr(suite, "HAS_REFERENCE", True):
+            with silence.Server(is_redis8=True) as server:
+                found = suite.run(folder, server.port, area)
+            passed = set(found) - passes(found)
         else:
             with Server(reference) as server:
                 found = suite.run(folder, server.port, area)

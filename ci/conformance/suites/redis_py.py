@@ -26,23 +26,23 @@ AREAS = [f"{file} RESP{protocol}" for protocol in (2, 3) for file in FILES]
 AREAS += ["test_connection RESP3", "test_multiprocessing RESP3"]
 
 
-def fetch(home):
+def fetch(home, version=VERSION, sha256=SHA256, needs=NEEDS):
     """Puts the suite and what it needs under `home`, once."""
-    folder = os.path.join(home, f"redis-{VERSION}")
+    folder = os.path.join(home, f"redis-{version}")
     if not os.path.isdir(folder):
-        sources.from_pypi("redis", VERSION, SHA256, home)
+        sources.from_pypi("redis", version, sha256, home)
     python = os.path.join(home, "venv/bin/python")
     if not os.path.exists(python):
         subprocess.run([sys.executable, "-m", "venv", os.path.dirname(os.path.dirname(python))], check=True)
-        subprocess.run([python, "-m", "pip", "install", "--quiet", *NEEDS], check=True)
+        subprocess.run([python, "-m", "pip", "install", "--quiet", *needs], check=True)
     return folder
 
 
-def run(folder, port, area):
+def run(folder, port, area, selection=("-m", "not redismod and not ssl and not onlycluster")):
     """The tests of one file: by name whether it passed, and if not why. Those that are skipped are not there."""
     file, protocol = area.rsplit(" RESP", 1)
     command = [os.path.join(os.path.dirname(folder), "venv/bin/python"), "-m", "pytest", f"tests/{file}.py", "--redis-url", f"redis://127.0.0.1:{port}/9",
-               "--protocol", protocol, "-v", "--timeout", "10", "-m", "not redismod and not ssl and not onlycluster", "-o", "asyncio_mode=auto",
+               "--protocol", protocol, "-v", "--timeout", "10", *selection, "-o", "asyncio_mode=auto",
                "-p", "no:cacheprovider", "-W", "ignore", "--tb", "no", "-r", "fE", "--color", "no"]
     env = {**os.environ, "COLUMNS": "300"}
     try:

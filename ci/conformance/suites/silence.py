@@ -22,7 +22,10 @@ class Silence(socketserver.StreamRequestHandler):
         while (words := self.request_words()) is not None:
             name = words[0].upper() if words else b""
             answer = FRAME.get(name, b"-ERR no\r\n")
-            self.wfile.write(answer % (len(INFO), INFO) if name == b"INFO" else answer)
+            info = INFO + (b"module:name=ReJSON,ver=80000\r\n" if self.server.is_redis8 else b"")
+            if name == b"HELLO" and words[1:2] == [b"3"] and self.server.is_redis8:
+                answer = b"%1\r\n$5\r\nproto\r\n:3\r\n"
+            self.wfile.write(answer % (len(info), info) if name == b"INFO" else answer)
 
     def request_words(self):
         line = self.rfile.readline()
@@ -38,10 +41,11 @@ class Silence(socketserver.StreamRequestHandler):
 
 
 class Server(socketserver.ThreadingTCPServer):
-    """`with Server() as server:` `server.port` is where it listens."""
+    """`with Server() as server:` `server.port` is where it listens. With `is_redis8`, it accepts RESP3 and lists the JSON module."""
     allow_reuse_address = daemon_threads = True
 
-    def __init__(self):
+    def __init__(self, is_redis8=False):
+        self.is_redis8 = is_redis8
         super().__init__(("127.0.0.1", 0), Silence)
         self.port = self.server_address[1]
 

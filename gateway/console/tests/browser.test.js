@@ -95,6 +95,7 @@ for (const [type, inputs, edited, read, expected] of /** @type {const} */ ([
   ["list", { Value: "first" }, { Value: "25" }, ["LRANGE", "0", "-1"], ["25"]],
   ["set", { Member: "first" }, null, ["SMEMBERS"], ["first"]],
   ["zset", { Member: "first", Score: "1" }, { Score: "25" }, ["ZSCORE", "first"], "25"],
+  ["ReJSON-RL", { Value: '{"a": [1]}' }, { Value: "25" }, ["JSON.GET"], "25"],
   ["stream", { Field: "first", Value: "1" }, null, ["XLEN"], 1],
 ])) {
   test(`data: editing a ${type}`, async () => {
@@ -109,7 +110,7 @@ for (const [type, inputs, edited, read, expected] of /** @type {const} */ ([
     }
     assert.deepEqual(await demo.call(read[0], key, ...read.slice(1)), expected);
     assert.ok((await demo.call("TTL", key)) > 0);
-    await act(type === "string" ? "Delete key" : "Remove");
+    await act(["string", "ReJSON-RL"].includes(type) ? "Delete key" : "Remove");
     assert.equal(await demo.call(type === "stream" ? "XLEN" : "EXISTS", key), 0);
   });
 }

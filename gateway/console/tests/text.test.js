@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { base64, bytesOf, escape, isPlain, splitArgs, unescape, utf8 } from "../src/lib/text.js";
+import { base64, bytesOf, escape, indentJson, isPlain, splitArgs, unescape, utf8 } from "../src/lib/text.js";
 
 test("random bytes survive escaping and quoting", () => {
   let seed = 1;
@@ -20,4 +20,10 @@ test("command lines", () => {
   assert.deepEqual(splitArgs(String.raw` SET  'a \n' "" {"a":1} "\xff"`), ["SET", "a \\n", "", '{"a":1}', { base64: "/w==" }]);
   for (const line of ['GET "a', "GET 'a'b"]) assert.throws(() => splitArgs(line), /Unbalanced/);
   for (const text of ["\\", "\\x1", "\\q"]) assert.throws(() => unescape(text), /Invalid escape/);
+});
+
+test("indenting JSON keeps its strings and numbers", () => {
+  const value = { 'a"{:': [1, [], {}, { b: "\\" }], c: "[,]" };
+  assert.equal(indentJson(JSON.stringify(value)), JSON.stringify(value, null, 2));
+  assert.equal(indentJson("[12345678901234567890.10]"), "[\n  12345678901234567890.10\n]");
 });

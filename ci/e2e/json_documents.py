@@ -1,0 +1,167 @@
+"""JSON documents with real processes on two cores: durability, replication, moves, files, access rules, memory limits and HTTP."""
+
+import json
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from conformance.forbidding import ready
+from durable.witness import wait_loaded
+from e2e.released import http_get, serve
+from e2e.system_records import COREWHEEL, run, tool, wait_until
+from judge import resp
+from judge.replica_set import ReplicaSet
+from judge.server import Server
+from judge.sharded import ShardedCluster, key_in
+
+LARGE = json.dumps({"n": 0, "users": [{"name": f"user{number}", "tags": []} for number in range(3000)]})
+DOCUMENTS = {
+    b"large": LARGE,
+    b"exact": '{"z":123456789012345678901234567890,"a":[0.10,1E+2],"s":"\\"é\\n\\u0000"}',
+    b"null": "null",
+    b"string": '"null"',
+    b"formula": '"a;=1+1"',
+    b"deep": "[" * 128 + "]" * 128,
+    b"binary\xff": "7",
+}
+# `{a}` and `{b}` are on different cores.
+CHANGES = """JSON.NUMINCRBY large .n 1; JSON.ARRAPPEND large $.users[5:9].tags 1; JSON.DEL large $.users[?(@.name=~'7$')]
+JSON.MSET {a}x $ [1] {b}x $ {} {a}x $[0] 2; JSON.MSET {a}x $[0] 3 {b}x $.k 4; COPY large {a}copy; RENAME {a}copy {b}copy
+MULTI; JSON.MERGE {b}copy $ {"users":null}; JSON.ARRPOP {a}x; EXEC; PEXPIREAT exact 9000000000000"""
+
+
+def call(client: resp.Client, *arguments: object) -> Any:
+    reply = client.call(*arguments)
+    assert not isinstance(reply, resp.Error), (arguments[:3], reply)
+    return reply
+
+
+def fill(client: resp.Client) -> None:
+    for key, text in DOCUMENTS.items():
+        call(client, "JSON.SET", key, "$", text)
+
+
+def change(client: resp.Client) -> None:
+    for command in CHANGES.replace("\n", ";").split(";"):
+        call(client, *command.split())
+    # An undeclared key on another core rolls the script back and runs it again.
+    script = "for _, key in ipairs(ARGV) do redis.call('JSON.NUMINCRBY', KEYS[1], '.n', 1) redis.call('JSON.GET', key) end"
+    call(client, "EVAL", script, 1, "large", "{a}x", "{b}x")
+    assert call(client, "JSON.MGET", "large", "{a}x", "{b}copy", "none", "{b}x", "$.n") == [b"[3]", b"[]", b"[1]", None, b"[]"]
+
+
+def contents(server: Server) -> dict[bytes, Any]:
+    wait_loaded(server.port, server)
+    with server.client() as client:
+        return {key: (call(client, "JSON.GET", key), call(client, "PEXPIRETIME", key)) for key in call(client, "KEYS", "*")}
+
+
+def crash_and_backup(root: Path) -> None:
+    with serve(root / "data", 2) as server, server.client() as client:
+        wait_loaded(server.port, server)
+        fill(client)
+        call(client, "SAVE")
+        change(client)
+        before = int(resp.info(client, "everything")["log_payload_bytes"])
+        call(client, "JSON.SET", "large", "$.users[100].name", '"a longer name"')
+        call(client, "JSON.MSET", "{large}x", "$", "1", "large", "$.users[0].tags", "null")
+        assert 0 < int(resp.info(client, "everything")["log_payload_bytes"]) - before < 300, "only the commands are logged"
+        expected = contents(server)
+        tool("backup", "create", "--dir", root / "data", "--to", root / "store")
+        server.kill()
+    tool("check", root / "data")
+    tool("restore", "--from", root / "store", "--dir", root / "restored")
+    for name, cores in (("data", 3), ("restored", 1)):
+        with serve(root / name, cores) as server:
+            assert contents(server) == expected, name
+
+
+def export_import_and_psync(root: Path) -> None:
+    with serve(root / "source", 2) as source, serve(root / "target", 2) as target, source.client() as client:
+        assert contents(source) == contents(target) == {}
+        fill(client)
+        for form in ("rdb", "jsonl", "csv", "live"):
+            path = f"redis://127.0.0.1:{source.port}" if form == "live" else root / f"keys.{form}"
+            if form != "live":
+                tool("export", form, path, "--from", f"127.0.0.1:{source.port}")
+            assert f"verified: {len(DOCUMENTS)} keys\n" in tool("import", path, "--to", f"127.0.0.1:{target.port}"), form
+            assert contents(target) == contents(source), form
+            run(target, "FLUSHALL")
+        assert f'"value":{DOCUMENTS[b"exact"]},' in (root / "keys.jsonl").read_text()
+        run(target, f"REPLICAOF 127.0.0.1 {source.port}")
+        with target.client() as replica:
+            wait_until(lambda: resp.info(replica, "replication")["master_link_status"] == "up")
+        change(client)
+        wait_until(lambda: contents(target) == contents(source))
+
+
+def failover_and_moves(_: Path) -> None:
+    with ReplicaSet(COREWHEEL) as members:
+        with members.leader().client() as client:
+            fill(client)
+            change(client)
+        members.verify()
+        expected = members.call("JSON.GET", "large")
+        members.leader().kill()
+        assert members.call("JSON.GET", "large") == expected
+    with ShardedCluster(COREWHEEL, groups=2, nodes=1) as cluster:
+        keys = [key_in(partition) for partition in (0, 255)]
+        for key in keys:
+            cluster.call("JSON.SET", key, "$", LARGE)
+        cluster.rebalance(wait=False)
+        writes = 0
+        while cluster.map()["remaining"] > 120:
+            writes += 1
+            assert [cluster.call("JSON.NUMINCRBY", key, ".n", 1) for key in keys] == [b"%d" % writes] * 2
+        cluster.cancel()
+        assert {cluster.owner(key) for key in keys} == {"main", "g1"}
+        assert [json.loads(cluster.call("JSON.GET", key)) for key in keys] == [json.loads(LARGE) | {"n": writes}] * 2
+
+
+def access_events_and_http(root: Path) -> None:
+    with serve(root, 2) as server, server.client() as client, server.client() as listener:
+        ready(server)
+        run(server, "ACL SETUSER app on >pw ~app:* +@json -json.del; CONFIG SET notify-keyspace-events Kgd")
+        call(listener, "SUBSCRIBE", "__keyspace@0__:app:1")
+        run(server, "AUTH app pw; JSON.SET app:1 $ [1]; JSON.MSET app:1 $ 2 k $ 1 => NOPERM; JSON.DEL app:1 => NOPERM; GET app:1 => NOPERM")
+        run(server, "JSON.SET app:1 $ 1 NX => -1; JSON.ARRAPPEND app:1 . 2 => 2; JSON.FORGET app:1 => 1")
+        assert [listener.value()[2] for _ in range(4)] == [b"json.set", b"json.arrappend", b"json.del", b"del"]
+        assert b"json.get" in call(client, "ACL", "CAT", "json") and b"@json" in call(client, "COMMAND", "INFO", "json.set")[0][6]
+
+        fill(client)
+        assert http_get(server, "/v1/keys/exact") == DOCUMENTS[b"exact"]
+        pages = [json.loads(http_get(server, "/v1/values?key=large"))]
+        while pages[-1]["cursor"]:
+            pages.append(json.loads(http_get(server, f"/v1/values?key=large&cursor={pages[-1]['cursor']}")))
+        text = "".join(page["rows"][0][0]["data"] for page in pages)
+        assert len(pages) == 2 and pages[0]["length"] == len(text) and json.loads(text) == json.loads(LARGE)
+
+
+def memory_limits(root: Path) -> None:
+    with serve(root, 2) as server, server.client() as tenant, server.client() as neighbor:
+        wait_loaded(server.port, server)
+        run(server, "NAMESPACE CREATE shop max-memory 2mb eviction noeviction => 1")
+        call(tenant, "SELECT", "shop")
+        replies = [tenant.call("JSON.SET", f"doc:{number}", "$", LARGE) for number in range(40)]
+        assert replies[0] == b"OK" and "OOM" in replies[-1], replies[-1]
+        call(tenant, "NAMESPACE", "CONFIG", "shop", "max-memory", "1mb")
+        wait_until(lambda: "OOM" in str(tenant.call("JSON.ARRAPPEND", "doc:0", "$.users", "1")))
+        assert call(tenant, "JSON.DEL", "doc:0", "$.users") == 1
+        limit = int(resp.info(neighbor, "memory")["used_memory"]) + (2 << 20)
+        call(neighbor, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+        for number in range(60):
+            call(neighbor, "JSON.SET", f"cache:{number}", "$", LARGE)
+        assert 0 < call(neighbor, "DBSIZE") < 60 and int(resp.info(neighbor, "stats")["evicted_keys"]) > 0
+
+
+def main() -> None:
+    for case in (crash_and_backup, export_import_and_psync, failover_and_moves, access_events_and_http, memory_limits):
+        with tempfile.TemporaryDirectory() as root:
+            case(Path(root))
+        print("ok", case.__name__, flush=True)
+
+
+if __name__ == "__main__":
+    main()
