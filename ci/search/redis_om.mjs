@@ -43,7 +43,7 @@ for (const dataStructure of ["JSON", "HASH"]) {
     const found = await search.sortAscending("year").return.all();
     assert.deepEqual(Array.from(found, (album) => album.year), years, `${dataStructure}: ${search.query}`);
   }
-  assert.deepEqual([await albums.search().return.count(), await albums.search().return.maxValue("year")], [3, 2010]);
+  assert.deepEqual([await albums.search().return.count(), (await albums.search().return.max("year")).year], [3, 2010]);
   await albums.dropIndex();
 }
 await client.quit();

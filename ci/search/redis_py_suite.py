@@ -31,12 +31,12 @@ def pytest_runtest_setup(item: Any) -> None:
             client.execute_command("FT.DROPINDEX", index)
 
 
-def run(folder: Path, protocol: int) -> dict[str, set[str]]:
+def run(folder: Path, options: str) -> dict[str, set[str]]:
     """The names of the tests by their outcome."""
     with server() as target:
         url = f"redis://127.0.0.1:{target.port}/0"
         command = [sys.executable, "-m", "pytest", "tests/test_search.py", "--redis-url", url, "--redis-mod-url", url]
-        command += f"--protocol {protocol} -p search.redis_py_suite -p no:cacheprovider -o filterwarnings=ignore -v --tb line -r f --color no".split()
+        command += f"{options} -p search.redis_py_suite -p no:cacheprovider -o filterwarnings=ignore -v --tb line -r f --color no".split()
         env = {**os.environ, "PYTHONPATH": str(CI), "COLUMNS": "300"}
         output = subprocess.run([*command, "-m", "not onlycluster"], cwd=folder, env=env, capture_output=True, text=True, timeout=900)
     print(output.stdout[output.stdout.find("short test summary") :], output.stderr)
@@ -52,8 +52,9 @@ def main() -> None:
         sources.from_pypi("redis", VERSION, SHA256, sys.argv[1])
     lines = Path(__file__).with_name("redis_py_failures.txt").read_text().splitlines()
     expected = {name for line in lines for name in line.partition("#")[0].split()}
-    for protocol in (2, 3):
-        outcomes = run(folder, protocol)
+    # The default is RESP3.
+    for options in ("--protocol 2", ""):
+        outcomes = run(folder, options)
         failed = outcomes["FAILED"] | outcomes["ERROR"]
         assert outcomes["PASSED"] and failed == expected, f"failed: {sorted(failed - expected)}; did not: {sorted(expected - failed)}"
 
