@@ -157,6 +157,9 @@ def comparable(value):
         return kind_of(value.decode("utf-8", "replace")).replace("valkey", "redis")
     if isinstance(value, list):
         items = [comparable(item) for item in value]
+        if items[:1] == ["keyspace"]:
+            # `ACL CAT`: the references have no JSON module.
+            return [name for name in items if name != "json"]
         fields = dict(zip(items[::2], items[1::2])) if len(items) % 2 == 0 and all(isinstance(item, str) for item in items[::2]) else {}
         if "selectors" in fields or {"commands", "keys"} <= fields.keys():
             # The rules of commands are put in other words by 7.0, and it does not tell what is the default.
