@@ -582,7 +582,8 @@ mod tests {
             let (name, properties) = (command.full_name, command.properties());
             if command.flags.has(Flags::WRITE) && !is_released(name) {
                 assert!(properties.level > FeatureLevel::OLDEST, "older members cannot replay {name}: give its row a `level`");
-                assert_eq!(properties.form, Form::Outcome, "Redis and older replicas do not know {name}");
+                // Redis 8 knows the JSON commands, and a replica that does not cannot restore a document either.
+                assert!(properties.form == Form::Outcome || command.group == "json", "Redis and older replicas do not know {name}");
             }
         }
     }

@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(take(&mut track, &["EXEC"]), ["applied"]);
         assert_eq!(track.position, position("a", 40, 5));
         assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
-        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Skip(\"unsupported command\")"]);
+        assert_eq!(take(&mut track, &["BF.ADD k"]), ["Skip(\"unsupported command\")"]);
     }
 
     #[test]
