@@ -28,3 +28,14 @@ alter default privileges grant execute on functions to public; drop schema s cas
 revoke temp on database roles from public; grant select on closed to pg_monitor; grant pg_monitor to ann;
 ann: create temp table t (); table closed; select has_database_privilege('roles', 'temp'), has_database_privilege('roles', 'connect');
 revoke pg_monitor from ann;
+-- A condition that can fail never sees a row that a policy or a barrier hides
+create table note (id int primary key, body text); create table shown (id int); create table chosen (id int);
+insert into note select g, case when g = 1 then '1' else 'hidden' end from generate_series(1, 2000) g; insert into shown values (1);
+insert into chosen values (7); grant select on note, shown, chosen to ann;
+create view barrier with (security_barrier) as select * from note where id in (select id from shown);
+create view barrier_on with (security_barrier = on) as select * from note where (select count(*) from shown where shown.id = note.id) > 0;
+create view positive as select * from barrier_on where body::int > 0; table positive;
+update barrier set id = id where body::int > 0; delete from barrier where body::int < 0;
+update positive set body = body from chosen where chosen.id <> positive.id;
+alter table note enable row level security; create policy listed on note using (exists (select from shown where shown.id = note.id));
+ann: select 1 from chosen join note on note.id between chosen.id and chosen.id where body::int > 0;

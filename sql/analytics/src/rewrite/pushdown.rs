@@ -7,6 +7,8 @@ use super::{Columns, cannot_fail, conjuncts, is_lateral, reads_only};
 
 /// A condition is not moved through a column definition with more nodes than this, nor once it has grown beyond it.
 const MAX_INLINED_NODES: usize = 100;
+/// The most conditions that are searched for in every alternative of an `OR`.
+const MAX_FACTORS: usize = 32;
 
 /// Returns `plan` filtered by `conditions`, none of which may be volatile.
 pub(super) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
@@ -20,7 +22,8 @@ pub(super) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
                 movable.extend(conditions.extract_if(.., |test| cannot_fail(test)));
             }
             movable.retain(|test| test.as_literal() != Some(&Datum::Bool(true)));
-            return push_down(plan.inputs.remove(0), movable).filter(fixed.into_iter().chain(conditions));
+            // Separate filters keep their order when the plan is rewritten again, which a security policy relies on.
+            return push_down(plan.inputs.remove(0), movable).filter(fixed).filter(conditions);
         }
         Node::Join(kind, on) => return push_into_join(*kind, conjuncts(on), plan, conditions),
         Node::SetOperation(operation) if operation.kind == SetKind::Union => {
@@ -86,6 +89,7 @@ fn is_fixed(test: &Expr) -> bool {
 fn factor(test: Expr) -> Vec<Expr> {
     let (ExprKind::Or, [first, others @ ..]) = (&test.kind, &test.args[..]) else { return vec![test] };
     let mut common = conjuncts(first);
+    common.truncate(MAX_FACTORS);
     common.retain(|part| cannot_fail(part) && others.iter().all(|other| other.conjuncts().contains(&part)));
     common.push(test);
     common

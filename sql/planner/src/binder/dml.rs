@@ -28,7 +28,8 @@ fn affected_rows(destination: Destination, policy: Option<Expr>, joined: Plan, c
     }
     let mut columns = BTreeMap::from_iter(scan.columns());
     columns.extend(exprs.iter().map(|expr| &**expr).chain(&filter).flat_map(Expr::typed_columns));
-    let rows = destination.view_rows.unwrap_or_else(|| Plan::leaf(Node::Scan(scan))).filter(policy).filter(destination.filters);
+    let rows = destination.view_rows.unwrap_or_else(|| Plan::leaf(Node::Scan(scan))).filter(policy);
+    let rows = destination.filters.into_iter().fold(rows, |rows, filter| rows.filter([filter]));
     let plan = if joined.is_unit() { rows } else { rows.join(JoinKind::Inner, joined, Vec::new()) }.filter(condition);
     let layout: Vec<_> = columns.keys().copied().collect();
     exprs.into_iter().for_each(|expr| expr.reposition(&layout));

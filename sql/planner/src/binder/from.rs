@@ -164,8 +164,11 @@ impl Binder<'_> {
         let mut scope = Scope::new(table.name.clone(), items, RelationKind::Derived(lockable(&query.plan)));
         scope.relations[0].schema = Some(table.schema.clone());
         // No condition moves below a limit.
-        let is_barrier = self.catalog.objects().options(table.oid).view.get("security_barrier").is_some_and(|value| value == "true");
-        Ok((if is_barrier { query.plan.then(Node::Limit(None, None)) } else { query.plan }, scope))
+        Ok((if self.is_barrier(table.oid) { query.plan.then(Node::Limit(None, None)) } else { query.plan }, scope))
+    }
+
+    pub(super) fn is_barrier(&self, view: crate::schema::Oid) -> bool {
+        self.catalog.objects().options(view).view.get("security_barrier").is_some_and(|value| value == "true")
     }
 
     fn join(&mut self, join: &ast::JoinExpr) -> Result<Plan> {

@@ -32,9 +32,7 @@ impl Binder<'_> {
             }
         }
         restrictive.push(Expr::or(permissive));
-        // As a join, a subquery would be applied after the statement's own conditions, which could then reveal hidden rows.
-        let condition = Expr::and(restrictive);
-        Ok(Some(if condition.tests_membership() { condition.or_else(Expr::literal(false, Type::Bool)) } else { condition }))
+        Ok(Some(without_join(Expr::and(restrictive))))
     }
 
     fn policy_condition(&mut self, scan: &TableScan, stored: &str) -> Result<Expr> {
@@ -61,4 +59,9 @@ impl Binder<'_> {
         self.secured.pop();
         Ok(Expr::and(Vec::from_iter(condition?)))
     }
+}
+
+/// As a join, a subquery would be applied after the statement's own conditions, which could then reveal hidden rows.
+pub(super) fn without_join(condition: Expr) -> Expr {
+    if condition.tests_membership() { condition.or_else(Expr::literal(false, Type::Bool)) } else { condition }
 }

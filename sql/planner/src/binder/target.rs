@@ -9,6 +9,7 @@ use std::sync::Arc;
 use sql_syntax::ast;
 use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, sqlstate};
 
+use super::policies::without_join;
 use super::scope::{Item, RelationKind, Scope};
 use super::{Binder, ColumnInfo};
 use crate::effects::{RowCheck, Subject};
@@ -149,7 +150,8 @@ impl Binder<'_> {
             let check = |subject| RowCheck { subject, condition: Expr::and(filters.clone()), error: error.clone() };
             inner.checks.extend([Subject::Inserted, Subject::Updated].map(check));
         }
-        inner.filters.extend(filters);
+        let is_barrier = self.is_barrier(view.oid);
+        inner.filters.extend(filters.into_iter().map(|filter| if is_barrier { without_join(filter) } else { filter }));
         for (position, column) in view.visible_columns() {
             if let (Some(stored), Some(target)) = (&column.default, columns[position].as_column()) {
                 inner.defaults.insert(target, super::bind_stored(stored, &view, Some((column.ty, column.typmod)), self.catalog)?);
