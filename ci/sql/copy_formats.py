@@ -257,8 +257,33 @@ class CopyFormats(unittest.TestCase):
             with self.ours.transaction(force_rollback=True):
                 results.add(load(self.ours, "t", "format parquet", bytes(damaged)))
         self.assertIn("22P04", results)
+        self.assertLessEqual({result for result in results if not isinstance(result, str)}, {20})
         self.assertNotIn("XX000", results)
         self.assertEqual(outcome(self.ours, "table t"), [])
+
+    def test_a_damaged_page_header_does_not_mix_columns(self) -> None:
+        self.create("a int, b int")
+        table = pa.table({"a": range(8), "b": range(100, 108)})
+        options = {"use_dictionary": False, "write_statistics": False, "write_page_checksum": True, "store_schema": False}
+        file = to_file(table, compression="none", data_page_size=1, write_batch_size=4, **options)
+        for position in range(4, pq.ParquetFile(io.BytesIO(file)).metadata.row_group(0).column(1).data_page_offset):
+            with self.ours.transaction(force_rollback=True):
+                if load(self.ours, "t", "format parquet", file[:position] + bytes([file[position] ^ 2]) + file[position + 1 :]) == 8:
+                    self.assertEqual(outcome(self.ours, "select count(*) from t where b - a = 100"), [(8,)], position)
+
+    def test_a_stated_value_length_is_charged(self) -> None:
+        self.create("v bytea[]")
+        width = 0x4000
+        table = pa.table({"v": pa.array([[bytes(width)] + [None] * 5000], pa.list_(pa.binary(width)))})
+        file = to_file(table, use_dictionary=False, use_byte_stream_split=True, write_statistics=False)
+        self.assertEqual(load(self.ours, "t", "format parquet", file), "53200")
+
+    def test_json_lines_as_other_programs_write_them(self) -> None:
+        self.create("id int, h hstore[]")
+        data = '\ufeff{"id": 1, "ID": 5}\r\n{"id": 2, "h": [{"a": "1", "b": null}, "c=>2"]}\n'.encode()
+        self.assertEqual(load(self.ours, "t", "format jsonl", data), 2)
+        self.assertEqual(unload(self.ours, "t", "format jsonl"), b'{"id":1,"h":null}\n{"id":2,"h":[{"a": "1", "b": null},{"c": "2"}]}\n')
+        self.assertEqual(load(self.ours, "t", "format jsonl", b'{"ID": 3}'), "22P04")
 
     def test_json_lines_match_postgresql(self) -> None:
         query = "select id, b, j, f, n, free, t, raw, d, ts, tz, iv, doc, m, p, ints, '{{1},{2}}'::int[] as grid from typed order by id"

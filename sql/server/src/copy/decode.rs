@@ -124,6 +124,7 @@ impl Decoder {
         while let Some(line) = self.next_line(is_done)? {
             let (line, layout, env): (_, _, &dyn Env) = (utf8(&self.input[line])?, &self.layout, &*self.env);
             if layout.format == Format::JsonLines {
+                let line = line.trim_start_matches('\u{feff}');
                 if !line.trim_ascii().is_empty() {
                     return layout.convert(self.members.split(line)?, |json, ty| Datum::from_json(json, ty, env)).map(Some);
                 }
@@ -168,7 +169,7 @@ impl Decoder {
                 _ => 1,
             };
         };
-        if !newline.is_empty() && *self.newline.get_or_insert(newline) != newline {
+        if self.layout.format != Format::JsonLines && !newline.is_empty() && *self.newline.get_or_insert(newline) != newline {
             return Err(bad_format("literal newline or carriage return found in data").with_hint("End all lines in the same way."));
         }
         let line = self.start..self.start + std::mem::take(&mut self.scanned);

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use sql_types::{Datum, Env, Error, Function, Result, Type, resolve_function, sqlstate};
+use sql_types::{Datum, Env, Error, Function, Result, resolve_function, sqlstate};
 
 use super::Layout;
 
@@ -21,47 +21,54 @@ impl Members {
     pub(super) fn split<'a>(&self, line: &'a str) -> Result<Vec<Option<&'a str>>> {
         let mut parser = serde_json::Deserializer::from_str(line);
         let members = parser.deserialize_map(self).and_then(|members| parser.end().map(|()| members));
-        members.map_err(|cause| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, "the line is not a JSON object").with_detail(cause.to_string()))
+        let invalid = |message: String| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
+        match members.map_err(|cause| invalid("the line is not a JSON object".into()).with_detail(cause.to_string()))? {
+            (members, None) => Ok(members),
+            (_, Some(name)) => Err(invalid(format!("member {name:?} differs from column {:?} only in case", name.to_lowercase()))),
+        }
     }
 }
 
 impl<'de> Visitor<'de> for &Members {
-    type Value = Vec<Option<&'de str>>;
+    /// The members, and the name of an ignored one that was probably meant for a missing column.
+    type Value = (Vec<Option<&'de str>>, Option<String>);
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut members = vec![None; self.0.len()];
+        let (mut members, mut similar) = (vec![None; self.0.len()], Vec::new());
         while let Some(name) = map.next_key::<String>()? {
             match self.0.get(&name) {
                 Some(position) => members[*position] = Some(map.next_value::<&RawValue>()?.get()),
-                None => _ = map.next_value::<IgnoredAny>()?,
+                None => {
+                    map.next_value::<IgnoredAny>()?;
+                    similar.extend(self.0.get(&name.to_lowercase()).map(|position| (*position, name)));
+                }
             }
         }
-        Ok(members)
+        let misspelled = similar.into_iter().find(|(position, _)| members[*position].is_none());
+        Ok((members, misspelled.map(|(_, name)| name)))
     }
 }
 
-/// Each column's quoted name and type, and the function that converts it.
-pub(crate) struct Writer(Vec<(String, Type, Function)>);
+/// Each column's quoted name, and the function that converts it.
+pub(crate) struct Writer(Vec<(String, Function)>);
 
 impl Writer {
     pub(super) fn new(layout: &Layout) -> Result<Self> {
         let columns = layout.columns.iter().map(|column| {
-            // An `hstore` is read from its text, not from an object.
-            let convert = resolve_function("to_json", &[if column.ty == Type::Hstore { Type::Text } else { column.ty }])?;
-            Ok((serde_json::Value::from(&*column.name).to_string(), column.ty, convert))
+            let convert = resolve_function("to_json", &[column.ty])?;
+            Ok((serde_json::Value::from(&*column.name).to_string(), convert))
         });
         columns.collect::<Result<_>>().map(Self)
     }
 
     pub(super) fn write(&self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) -> Result<()> {
         out.push(b'{');
-        for (index, (value, (name, ty, convert))) in row.iter().zip(&self.0).enumerate() {
-            let value = if *ty == Type::Hstore && !value.is_null() { value.to_text(*ty, env).into() } else { value.clone() };
-            let json = convert.call(&[value], env)?;
+        for (index, (value, (name, convert))) in row.iter().zip(&self.0).enumerate() {
+            let json = convert.call(std::slice::from_ref(value), env)?;
             out.extend((index > 0).then_some(b','));
             out.extend_from_slice(name.as_bytes());
             out.push(b':');

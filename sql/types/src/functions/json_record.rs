@@ -71,6 +71,12 @@ fn convert(text: &str, ty: Type, base: &Datum, dimensions: usize, env: &dyn Env)
     match (Shallow::parse(text)?, ty.attributes()) {
         _ if text.trim() == "null" => Ok(Datum::Null),
         _ if matches!(ty, Type::Json | Type::Jsonb) => Datum::from_text(text, ty, env),
+        (Shallow::Object(members), _) if ty == Type::Hstore => {
+            let pair = |(key, value): (String, &serde_json::value::RawValue)| {
+                Ok((key, convert(value.get(), Type::Text, &Datum::Null, 0, env)?.as_str().map(str::to_owned)))
+            };
+            members.into_iter().map(pair).collect::<Result<Vec<_>>>().map(crate::hstore::build)
+        }
         (Shallow::Object(members), Some(attributes)) => {
             let members = HashMap::<_, _>::from_iter(members);
             let values = attributes.enumerate().map(|(position, attribute)| {

@@ -24,6 +24,7 @@ const VALUE_BYTES: usize = 2 * (size_of::<ByteArray>() + 4);
 // The fields of `ColumnMetaData`.
 const CODEC: usize = 4;
 const VALUE_COUNT: usize = 5;
+const CHUNK_SIZE: usize = 7;
 const DATA_OFFSET: usize = 9;
 const DICTIONARY_OFFSET: usize = 11;
 
@@ -87,7 +88,8 @@ pub(super) struct Pages {
     group: RowGroup,
     descriptor: ColumnDescPtr,
     codec: Codec,
-    offset: usize,
+    /// The rest of the column chunk.
+    unread: Bytes,
     values_left: usize,
     memory: PageMemory,
 }
@@ -103,18 +105,21 @@ impl Pages {
                 return Err(Error::unsupported(format_args!("Parquet compression with {name}")).with_hint("Use Snappy, Zstandard or none."));
             }
         };
-        let offset = chunk.number(DICTIONARY_OFFSET).ok().filter(|offset| *offset > 0).map_or_else(|| chunk.number(DATA_OFFSET), Ok)?;
-        Ok(Self { group, descriptor, codec, offset, values_left: chunk.number(VALUE_COUNT)?, memory })
+        let offset: usize =
+            chunk.number(DICTIONARY_OFFSET).ok().filter(|offset| *offset > 0).map_or_else(|| chunk.number(DATA_OFFSET), Ok)?;
+        let unread = group.file.get(offset..offset.saturating_add(chunk.number(CHUNK_SIZE)?));
+        let unread = group.file.slice_ref(unread.ok_or_else(|| damaged("a column ends after the file"))?);
+        Ok(Self { group, descriptor, codec, unread, values_left: chunk.number(VALUE_COUNT)?, memory })
     }
 
     fn next_page(&mut self) -> Result<Option<Page>> {
-        let file = self.group.file.clone();
         while self.values_left > 0 {
             self.group.env.check_interrupt()?;
-            let mut input = file.get(self.offset..).ok_or_else(|| damaged("a column starts after the end"))?;
+            let chunk = self.unread.clone();
+            let mut input = &chunk[..];
             let header = Struct::read(&mut input)?;
             let stored = take(&mut input, header.number(COMPRESSED_SIZE)?)?;
-            self.offset = file.len() - input.len();
+            self.unread = chunk.slice_ref(input);
             if header.integer(CHECKSUM).is_some_and(|checksum| checksum as u32 != crc32fast::hash(stored)) {
                 return Err(damaged("a page does not match its checksum"));
             }
@@ -202,7 +207,10 @@ impl Pages {
             (_, Encoding::DELTA_BYTE_ARRAY | Encoding::DELTA_LENGTH_BYTE_ARRAY) => 2 * size_of::<i32>(),
             _ => 0,
         };
-        Ok(values as usize * bytes_per_value)
+        // This encoding copies its values, and sizes the copy by the schema.
+        let width = if encoding == Encoding::BYTE_STREAM_SPLIT { self.descriptor.type_length().max(0) as usize } else { 0 };
+        let values_per_row = if self.descriptor.max_rep_level() > 0 { values as usize } else { 1 };
+        Ok(values as usize * bytes_per_value + values_per_row * width)
     }
 
     fn reserve(&self, header: &Struct, decoder_bytes: usize, is_dictionary: bool) -> Result<()> {

@@ -18,6 +18,7 @@ const ENCRYPTED_MAGIC: &[u8] = b"PARE";
 
 // The fields of `FileMetaData`, `RowGroup` and `ColumnChunk`.
 const SCHEMA: usize = 2;
+const FILE_ROW_COUNT: usize = 3;
 const ROW_GROUPS: usize = 4;
 const CHUNKS: usize = 1;
 const ROW_COUNT: usize = 3;
@@ -42,6 +43,8 @@ struct File {
     sources: Vec<Source>,
     /// The metadata of the unread row groups.
     row_groups: Bytes,
+    /// The rows that those must have.
+    rows_left: usize,
 }
 
 impl File {
@@ -51,7 +54,8 @@ impl File {
         let start =
             body.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or_else(|| damaged("its footer is longer than the file"))?;
         let metadata = Struct::read(&mut &body[start..])?;
-        Ok(Self { sources: sources(metadata.list(SCHEMA), targets)?, row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)), bytes })
+        let (sources, rows_left) = (sources(metadata.list(SCHEMA), targets)?, metadata.number(FILE_ROW_COUNT)?);
+        Ok(Self { sources, row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)), rows_left, bytes })
     }
 }
 
@@ -86,12 +90,14 @@ impl Reader {
         while self.rows_left == 0 {
             self.columns.clear();
             if file.row_groups.is_empty() {
-                return Ok(None);
+                return if file.rows_left == 0 { Ok(None) } else { Err(damaged("it has fewer rows than its footer states")) };
             }
             self.env.check_interrupt()?;
             let mut rest = &file.row_groups[..];
             let metadata = Struct::read(&mut rest)?;
             self.rows_left = metadata.number(ROW_COUNT)?;
+            file.rows_left =
+                file.rows_left.checked_sub(self.rows_left).ok_or_else(|| damaged("it has more rows than its footer states"))?;
             if self.rows_left > 0 {
                 let group = RowGroup { file: file.bytes.clone(), decompressed_bytes: Arc::default(), env: self.env.clone() };
                 self.columns = open_columns(&group, metadata.list(CHUNKS), &file.sources, &self.memory)?;
