@@ -227,6 +227,40 @@ class Continuous(unittest.TestCase):
             catch_up(self.ours)
         self.assertEqual(outcome(self.ours, "table v"), [(10,)])
 
+    def test_a_stuck_view_does_not_delay_another_owner(self) -> None:
+        self.ours.execute("create role cat; grant create on schema public to cat; grant select on t to cat; set role cat")
+        self.ours.execute("create function stuck(int) returns int immutable language sql as 'select $1 from pg_sleep(3600)'")
+        create(self.ours, "slow", "select id from t")
+        self.ours.execute("create index on slow (stuck(id)); reset role")
+        create(self.ours, "v", "select count(*) from t")
+        for count in (1, 2):
+            self.ours.execute("insert into t (id) values (%s)", [count])
+            wait_for("the other view", lambda count=count: outcome(self.ours, "table v") == [(count,)])
+        self.assertEqual(status(self.ours, "state")[0], ("behind",))
+
+    def test_a_concurrent_index_build_follows_the_view(self) -> None:
+        self.ours.execute("insert into t (id, i) select g, 0 from generate_series(1, 20) g")
+        self.ours.execute("create function slow(int) returns int immutable language sql as 'select $1 from pg_sleep(0.05)'")
+        create(self.ours, "v", "select id, sum(i) as total from t group by id")
+        with ThreadPoolExecutor() as pool:
+            build = pool.submit(outcome, self.connect(), "create index concurrently on v (id, slow(id)) include (total)")
+            while not build.done():
+                self.ours.execute("update t set i = i + 1 where id = 1; select pg_sleep(0.2)")
+        self.assertEqual(build.result(), "CREATE INDEX")
+        catch_up(self.ours)
+        self.ours.execute("set enable_seqscan = off")
+        self.assertEqual(outcome(self.ours, "select total from v where id = 1"), outcome(self.ours, "select i from t where id = 1"))
+
+    def test_refreshes_in_one_transaction_share_a_connection(self) -> None:
+        create(self.ours, "v", "select count(*) from t")
+        descriptors = Path(f"/proc/{self.server.engine.pid}/fd")
+        before = len(list(descriptors.iterdir()))
+        with self.ours.transaction():
+            self.ours.execute("do $$ begin for n in 1..60 loop refresh materialized view v; end loop; end $$")
+            self.assertLess(len(list(descriptors.iterdir())), before + 20)
+        self.ours.execute("insert into t (id) values (1)")
+        wait_for("the view", lambda: outcome(self.ours, "table v") == [(1,)])
+
     def test_matching(self) -> None:
         self.both("insert into t (id, g, word, i, n) select x, x % 4, 'w' || x % 3, x, x / 2.0 from generate_series(1, 50) x")
         create(self.ours, "v", "select sum(i), g, count(*), word, avg(n) + 1 as more from t where i > 5 group by g, word")

@@ -3,7 +3,8 @@
 //! A process runs one for each database in which it has seen such a view. A lock on the view's position lets one process work at a time, and
 //! the others skip the view. Each pins the history that the views still need, so any of them can continue when another fails.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use sql_planner::schema::{Database, Oid};
 use sql_storage::{Isolation, LockMode, LockWait, Transaction, User, View};
 use sql_types::{Error, Result, sqlstate};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{Definition, Groups, Position, position_key, positions};
@@ -27,6 +29,8 @@ const ADVANCE_INTERVAL_MICROS: u64 = 5_000_000;
 const HANDOVER_TIME: Duration = Duration::from_secs(5);
 
 type HistoryPin = Box<dyn Send + Sync>;
+/// The result of [`attempt`] for some views.
+type Attempts = Vec<(Oid, Result<Option<HistoryPin>>)>;
 
 /// By the start time of the instance, and the database.
 static REGISTRATIONS: Mutex<BTreeMap<(i64, Oid), Registration>> = Mutex::new(BTreeMap::new());
@@ -43,6 +47,8 @@ struct Registration {
     is_requested: bool,
     /// For each view, the last time at which it was known to be current.
     current_at: HashMap<Oid, i64>,
+    /// The open transactions that have populated a view, by session and start time.
+    awaited: HashSet<(i32, i64)>,
 }
 
 impl Maintainers {
@@ -62,7 +68,8 @@ impl Maintainers {
         (own.version, own.is_requested) = (version, true);
         if !std::mem::replace(&mut own.is_running, true) {
             let (instance, database, store) = (Arc::downgrade(instance), database.clone(), store.clone());
-            tokio::spawn(with_offloading(Maintainer { instance, database, store, views: HashMap::new(), settled_at: None }.run()));
+            let (views, running) = Default::default();
+            tokio::spawn(with_offloading(Maintainer { instance, database, store, views, running, settled_at: None }.run()));
         }
     }
 
@@ -70,9 +77,15 @@ impl Maintainers {
     pub(super) fn start_after(context: &Context, view: Oid, pin: HistoryPin) {
         let (instance, store) = (context.session().instance.clone(), context.session().database.store.clone());
         let database = context.catalog().database().clone();
+        let (key, transaction) = ((instance.start_time, database.oid), (context.session().process_id, context.scope.transaction_time));
+        // The transaction's first lock is the last to be released, and its first pin is the oldest.
+        if !lock(&REGISTRATIONS).entry(key).or_default().awaited.insert(transaction) {
+            return;
+        }
         tokio::spawn(async move {
             let waiter = store.begin(Isolation::ReadCommitted);
             _ = waiter.lock_keys(&[layout::catalog_key(record::TABLE, view)], LockMode::KeyShare, LockWait::Block).await;
+            lock(&REGISTRATIONS).entry(key).or_default().awaited.remove(&transaction);
             waiter.rollback().await;
             Self::request(&instance, &store, &database, None);
             tokio::time::sleep(HANDOVER_TIME).await;
@@ -90,6 +103,8 @@ struct Maintainer {
     database: Database,
     store: sql_storage::Database,
     views: HashMap<Oid, Progress>,
+    /// One task for each owner, so that a slow view delays only its owner's others.
+    running: HashMap<String, JoinHandle<Attempts>>,
     /// A revision of the database at which no view needed anything.
     settled_at: Option<u64>,
 }
@@ -125,6 +140,7 @@ impl Maintainer {
     }
 
     async fn poll(&mut self, instance: &Arc<Instance>, transaction: &Transaction) -> Result<()> {
+        self.collect_attempts().await;
         let (now, revision) = (sql_types::now(), transaction.revision().await?);
         if self.settled_at == Some(revision) {
             self.views.values_mut().for_each(|progress| progress.current_at = now);
@@ -141,6 +157,7 @@ impl Maintainer {
             progress.pin = (!has_given_up).then(|| transaction.pin_history(position.revision));
         }
         let (catalog, mut is_settled) = (instance.catalog(&*instance.open(&self.database.name).await?, transaction).await?, true);
+        let mut due = HashMap::<_, Vec<_>>::new();
         for position in &all {
             let (revision, keys) = position.changes(&catalog, transaction, 0).await?;
             let progress = self.views.entry(position.view).or_default();
@@ -152,11 +169,23 @@ impl Maintainer {
                 (progress.current_at, progress.failure) = (now, None);
             }
             let is_due = !is_current || (trails && now.abs_diff(position.time) >= ADVANCE_INTERVAL_MICROS);
-            if !is_due || progress.failure.is_some_and(|(_, next)| Instant::now() < next) {
-                continue;
+            if is_due && progress.failure.is_none_or(|(_, next)| next <= Instant::now()) {
+                due.entry(catalog.require(position.view)?.owner.clone()).or_default().push(position.view);
             }
-            leave_io_thread().await;
-            match attempt(instance, &self.store, &catalog, position.view).await {
+        }
+        for (owner, views) in due {
+            let work = || attempt_all(instance.clone(), self.store.clone(), catalog.clone(), views);
+            self.running.entry(owner).or_insert_with(|| tokio::spawn(with_offloading(work())));
+        }
+        self.settled_at = is_settled.then_some(revision);
+        Ok(())
+    }
+
+    async fn collect_attempts(&mut self) {
+        let finished = Vec::from_iter(self.running.extract_if(|_, task| task.is_finished()).map(|(_, task)| task));
+        for (view, result) in futures::future::join_all(finished).await.into_iter().flatten().flatten() {
+            let Some(progress) = self.views.get_mut(&view) else { continue };
+            match result {
                 Ok(pin) => (progress.pin, progress.failure) = (pin.or(progress.pin.take()), None),
                 Err(_) => {
                     let first = progress.failure.map_or_else(Instant::now, |(first, _)| first);
@@ -164,9 +193,16 @@ impl Maintainer {
                 }
             }
         }
-        self.settled_at = is_settled.then_some(revision);
-        Ok(())
     }
+}
+
+async fn attempt_all(instance: Arc<Instance>, store: sql_storage::Database, catalog: Arc<Catalog>, views: Vec<Oid>) -> Attempts {
+    leave_io_thread().await;
+    let mut results = Vec::new();
+    for view in views {
+        results.push((view, attempt(&instance, &store, &catalog, view).await));
+    }
+    results
 }
 
 /// Advances a view as its owner, or records why that failed. Returns a pin for the new position, unless another process is at work.
@@ -177,7 +213,9 @@ async fn attempt(instance: &Arc<Instance>, store: &sql_storage::Database, catalo
         let (database, name) = (catalog.database(), catalog.require(view)?.owner.clone());
         let is_superuser = instance.storage.users().await?.iter().any(|user| user.name == name && user.is_superuser);
         // No client has a negative process ID.
-        let (user, process_id) = (User { name, is_superuser, can_write: true }, i32::MIN.wrapping_add_unsigned(database.oid));
+        static SESSIONS: AtomicU32 = AtomicU32::new(0);
+        let process_id = i32::MIN.wrapping_add_unsigned(SESSIONS.fetch_add(1, Ordering::Relaxed) % (1 << 30));
+        let user = User { name, is_superuser, can_write: true };
         let options = vec![("application_name".to_owned(), "continuous materialized view".to_owned())];
         let session = Session::connect(instance, Login { user, database: database.name.clone(), process_id, options }).await?;
         let context = session.background_context(transaction.clone()).await?;

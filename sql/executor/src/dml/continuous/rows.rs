@@ -1,9 +1,9 @@
-//! Changes the rows of a materialized view. The caller must be the only writer, so no row is locked.
+//! Changes the rows of a materialized view. The caller must be the only writer.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_storage::View;
+use sql_storage::{LockMode, LockWait};
 use sql_types::Result;
 
 use crate::dml::Writer;
@@ -22,8 +22,9 @@ impl Writer {
     /// Deletes the rows with these keys.
     pub(super) async fn delete_derived(context: &Context, rules: &Arc<Rules>, keys: &[Bytes]) -> Result<()> {
         let (mut writer, mut changes) = (Self::new(context, rules.clone()), Vec::new());
-        for (key, value) in keys.iter().zip(context.transaction().get(keys, View::Statement).await?) {
-            let value = value.ok_or_else(|| error!(DATA_CORRUPTED, "a row of \"{}\" is missing", rules.table.name))?;
+        // A concurrent index build relies on these locks.
+        for (key, locked) in keys.iter().zip(context.transaction().lock_keys(keys, LockMode::Update, LockWait::Block).await?) {
+            let value = locked.value.ok_or_else(|| error!(DATA_CORRUPTED, "a row of \"{}\" is missing", rules.table.name))?;
             changes.push(writer.replacement(layout::decode_row(&rules.table, key, &value, |_| true)?, None)?);
         }
         writer.write(&changes).await
