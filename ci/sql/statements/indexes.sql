@@ -75,3 +75,6 @@ SELECT t FROM moments WHERE t::timestamptz >= '2011-12-30 12:00+00' ORDER BY t; 
 CREATE UNIQUE INDEX ON late (z) WHERE z >= '2012-01-01 00:00+00';
 INSERT INTO late VALUES ('2020-01-01', NULL, 'infinity') ON CONFLICT (z) WHERE z >= '2012-01-01T01:00+01' DO NOTHING;
 CREATE INDEX moments_only ON ONLY moments (d, t); SELECT indisvalid FROM pg_index WHERE indexrelid = 'moments_only'::regclass;
+CREATE EXTENSION IF NOT EXISTS citext; CREATE EXTENSION IF NOT EXISTS pg_trgm; CREATE TABLE names (n citext);
+CREATE INDEX ON names USING gin (n gin_trgm_ops); INSERT INTO names VALUES ('Wool Coat'), ('socks'), (NULL); SET enable_seqscan = off;
+SELECT n FROM names WHERE n LIKE '%OOL c%'; SELECT n FROM names WHERE n = 'SOCKS'; SELECT n FROM names WHERE n % 'sock'; RESET enable_seqscan;

@@ -104,7 +104,9 @@ impl OperatorClass {
                 .ok_or_else(|| error!(UNDEFINED_OBJECT, "data type {ty} has no default operator class for access method \"{method}\""));
         };
         let (found, fits) = match (method, name) {
-            ("gin", "gin_trgm_ops") | ("gist", "gist_trgm_ops") => (Some((Self::Trigrams, Some("pg_trgm"))), ty.is_string()),
+            ("gin", "gin_trgm_ops") | ("gist", "gist_trgm_ops") => {
+                (Some((Self::Trigrams, Some("pg_trgm"))), ty.is_string() || ty == Type::Citext)
+            }
             ("gin", "jsonb_path_ops") => (Some((Self::JsonPath, None)), ty == Type::Jsonb),
             _ => (default, true),
         };

@@ -29,12 +29,16 @@ pub(super) fn lexeme_search(query: &Datum) -> Result<Search> {
 }
 
 pub(super) fn trigram_terms(text: &Datum) -> Result<BTreeSet<Term>> {
-    Ok(words(text.as_str().unwrap_or_default())?.into_iter().flatten().map(Term::from).collect())
+    Ok(words(characters(text))?.into_iter().flatten().map(Term::from).collect())
+}
+
+fn characters(text: &Datum) -> &str {
+    text.as_str().or_else(|| text.as_citext()).unwrap_or_default()
 }
 
 pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> Result<Search> {
     let is_pattern = operator.starts_with("~~");
-    let terms = if is_pattern { pattern_terms(operand.as_str().unwrap_or_default()) } else { trigram_terms(operand)? };
+    let terms = if is_pattern { pattern_terms(characters(operand)) } else { trigram_terms(operand)? };
     let fraction = match operator {
         "%" => threshold(env, "similarity")?,
         "%>" => threshold(env, "word_similarity")?,
