@@ -52,3 +52,6 @@ select 1 from m group by cube (id, p, s, i, j, n, r), cube (f, t, b, d, tm, ts)
 select grouping(p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p) from m group by rollup (p)
 select grouping(p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p, p) from m group by p
 select p from m group by rollup (p) for update
+select coalesce(current_date::text, 'total') = 'total' from m group by rollup (current_date)
+select count(*) from m group by rollup (current_date) having current_date is null
+select p, p from m group by grouping sets ((p), (1))

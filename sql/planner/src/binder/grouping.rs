@@ -22,6 +22,8 @@ use crate::{AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKi
 const MAX_SETS: usize = 4096;
 const MAX_CUBE_ELEMENTS: usize = 12;
 const MAX_GROUPING_ARGUMENTS: usize = 31;
+/// Bounds the memory of a plan.
+const MAX_SETS_TIMES_KEYS: usize = 250_000;
 
 /// The result columns of the keys in a grouping set.
 type Set = BTreeSet<ColumnId>;
@@ -42,8 +44,20 @@ fn grouping_error(message: impl Into<String>) -> Error {
     Error::new(sqlstate::GROUPING_ERROR, message.into())
 }
 
-fn check_set_count(count: usize) -> Result<()> {
-    if count > MAX_SETS { Err(too_complex(format_args!("it has more than {MAX_SETS} grouping sets"))) } else { Ok(()) }
+fn check_set_count(count: usize, groups: &Groups) -> Result<()> {
+    if count > MAX_SETS {
+        Err(too_complex(format_args!("it has more than {MAX_SETS} grouping sets")))
+    } else if count * groups.keys.len() > MAX_SETS_TIMES_KEYS {
+        Err(too_complex(format_args!("its grouping sets times its grouping keys exceed {MAX_SETS_TIMES_KEYS}")))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether an expression has the same value in every statement.
+fn is_literal_value(expr: &Expr) -> bool {
+    let is_stable = |part: &Expr| matches!(&part.kind, ExprKind::Call(function) if function.volatility == sql_types::Volatility::Stable);
+    expr.is_constant() && !expr.descendants().any(is_stable)
 }
 
 fn only_if(condition: Expr, value: Expr) -> Expr {
@@ -75,11 +89,12 @@ impl Binder<'_> {
             match &self.sets(item, targets, &mut groups)?[..] {
                 [only] => common.extend(only),
                 others => {
-                    check_set_count(sets.len() * others.len())?;
+                    check_set_count(sets.len() * others.len(), &groups)?;
                     sets = sets.iter().flat_map(|set| others.iter().map(move |other| set | other)).collect();
                 }
             }
         }
+        check_set_count(sets.len(), &groups)?;
         if select.group_distinct {
             sets = Vec::from_iter(sets.into_iter().map(|set| &set - &common).collect::<BTreeSet<_>>());
         }
@@ -109,7 +124,7 @@ impl Binder<'_> {
                 sets[if list.kind == GroupingSetKind::Rollup { sets.len() - 1 } else { 0 }..].iter().map(|set| set | &keys).collect()
             };
             sets.extend(more);
-            check_set_count(sets.len())?;
+            check_set_count(sets.len(), groups)?;
         }
         Ok(sets)
     }
@@ -143,9 +158,9 @@ impl Binder<'_> {
         if self.level.windows.iter().any(|(id, _)| columns.contains(id)) {
             return Err(Error::new(sqlstate::WINDOWING_ERROR, "window functions are not allowed in GROUP BY"));
         }
-        let own = key.is_constant().then(|| position.or_else(|| targets.items.iter().position(|item| item.expr == key))).flatten();
+        let listed = position.or_else(|| targets.items.iter().position(|item| item.expr == key));
         let is_repeated = |position: &usize| targets.items.iter().filter(|item| item.expr == targets.items[*position].expr).count() > 1;
-        let own = own.or(position.filter(is_repeated));
+        let own = listed.filter(|position| key.is_constant() || is_repeated(position));
         let key = self.comparable(key, "equality")?;
         let known = match own {
             Some(position) => groups.own_keys.iter().find(|(other, _)| *other == position).map(|(_, id)| *id),
@@ -188,7 +203,7 @@ impl Binder<'_> {
 
     /// Rewrites an expression to read the group keys instead of the `input` columns.
     fn read_groups(&mut self, expr: &mut Expr, groups: &mut Groups, input: &[ColumnId]) -> Result<()> {
-        if let Some(id) = groups.key(expr).filter(|_| !expr.is_constant()) {
+        if let Some(id) = groups.key(expr).filter(|_| !is_literal_value(expr)) {
             *expr = Expr::column(id, expr.ty);
             return Ok(());
         }
