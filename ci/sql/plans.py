@@ -218,6 +218,13 @@ class SmallMemory(Case):
             self.other.execute("set temp_file_limit = '1MB'")
             self.assertEqual(outcome(self.other, sql), "53400", sql)
 
+    def test_a_join_does_not_keep_its_order_if_wide_rows_would_not_fit(self) -> None:
+        self.db.execute("set enable_columnar_cache = off; create table wider (k int, t text)")
+        for first in range(0, 5000, 1000):
+            self.db.execute(f"insert into wider select id, repeat(t, 2) from wide where id between {first} and {first + 999}")
+        sql = "select id, length(wider.t) from wide left join wider on k = id order by id limit 2"
+        self.assertEqual(outcome(self.db, sql), [(0, 1920), (1, 1920)])
+
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)

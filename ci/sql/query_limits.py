@@ -5,7 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from judge.replica_set import wait_for
-from judge.sql import Connection, SqlServer, outcome
+from judge.server import status_bytes
+from judge.sql import Connection, SqlServer, outcome, sql_process
 
 WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
 TOO_LARGE = [
@@ -99,6 +100,29 @@ def shared_memory(connection: Connection) -> None:
         assert outcome(connection, f"select sum(({level.format('n')})) from generate_series(1, 10) n") == [(55,)], level
 
 
+def multiplied_values(connection: Connection, pid: int) -> None:
+    """Small inputs whose products are large are refused, or handled in parts."""
+    connection.execute("create table keyed (a text, b int, c int, d int); create index on keyed (a, b); create index on keyed (b, c, d)")
+    connection.execute("create table setting as select 1 as id, to_jsonb(repeat('x', 100000)) as j")
+    connection.execute("create table event as select 1 as id, '1'::jsonb as j from generate_series(1, 4096)")
+    columns = [f"c{number}" for number in range(1500)]
+    for number in range(30):
+        connection.execute(f"create table broad{number} ({' int, '.join(columns)} int)")
+    bounds, pairs = (" and ".join(f"d > -{n}" for n in range(1200)), " or ".join(f"b = {n} and c = {n}" for n in range(1200)))
+    for sql, expected in (
+        ("select from keyed where a = repeat('x', 1000000) and b = any (array(select generate_series(1, 250)))", "53200"),
+        (f"select from keyed where {bounds} and ({pairs})", []),
+        ("select count(*) from event join setting on event.j <> setting.j", [(4096,)]),
+        ("select count(*) from event join setting using (id) group by setting.j", [(4096,)]),
+        ("select count(*) from information_schema.columns", "53200"),
+        (f"select from broad0 group by rollup ({', '.join(columns)})", "54001"),
+    ):
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
+        before = status_bytes(pid, "VmHWM")
+        assert (actual := outcome(connection, sql)) == expected, (sql[:80], actual)
+        assert status_bytes(pid, "VmHWM") - before < 100 << 20, sql[:80]
+
+
 def interruption(connection: Connection, other: Connection) -> None:
     connection.execute("set statement_timeout = 200")
     for sql in ENDLESS:
@@ -175,6 +199,7 @@ def main() -> None:
         ) == [(1,)]
         grouped = "select g, count(*) from generate_series(1, 100000) g group by g order by g offset 99999"
         assert outcome(connection, grouped) == [(100000, 1)]
+        multiplied_values(connection, sql_process(server.engine.pid))
         shared_memory(connection)
         nesting(connection)
         nested_routines(connection)

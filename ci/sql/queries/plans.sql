@@ -78,3 +78,4 @@ select u.id, e.kind from users u join events e on e.id = u.id where u.id = 3
 select id, name, low from users u join spans s using (id) where u.id = 3 and u.id = 4
 select id, name, low from users u join spans s using (id) where u.id = 3 limit 0
 select id, (select u.name from users u, spans s where u.id = p.user_id and s.id = u.team limit 1) from posts p where id < 9
+select array(select (select count(*) from posts where user_id = u) from unnest(array[3, 9000, 2, 1, 7]) u)

@@ -42,7 +42,11 @@ fn is_short(expr: &Expr) -> bool {
     let has_small_operands = || expr.args.iter().all(|arg| arg.ty.size() > 0);
     match &expr.kind {
         ExprKind::Call(function) if function.routine().is_some() || function.name.starts_with("pg_") => false,
-        ExprKind::Call(function) if expr.ty == Type::Numeric => matches!(function.name, "+" | "-" | "*"),
+        ExprKind::Call(function) if expr.ty == Type::Numeric => match function.name {
+            // Two stored values can both be large.
+            "*" => expr.args.iter().any(|arg| arg.descendants().all(|part| part.as_column().is_none() || part.ty.size() > 0)),
+            other => matches!(other, "+" | "-"),
+        },
         ExprKind::Call(function) if LINEAR_FUNCTIONS.contains(&function.name) => {
             expr.args.iter().all(|arg| is_plain(arg.ty) || arg.ty == Type::Numeric)
         }

@@ -17,13 +17,17 @@ pub(crate) fn key_type(ty: Type) -> DataType {
     }
 }
 
+pub(crate) fn is_copied_into_keys(ty: Type) -> bool {
+    data_type(ty) == DataType::BinaryView && !matches!(ty.base(), Type::Bytea | Type::Uuid)
+}
+
 /// Most types are their own keys. The others lose what comparisons ignore: padding, the sign of zero, the scale of a numeric.
 pub(crate) fn key_array(array: &ArrayRef, ty: Type) -> Result<ArrayRef> {
     let ty = ty.base();
     Ok(match (array.data_type(), ty) {
         (_, Type::Bpchar) => trimmed(array),
         (DataType::Float64, _) => Arc::new(array.as_primitive::<Float64Type>().unary::<_, Int64Type>(rank)),
-        (DataType::BinaryView, _) if !matches!(ty, Type::Bytea | Type::Uuid) => {
+        _ if is_copied_into_keys(ty) => {
             let (mut keys, mut key) = (BinaryViewBuilder::with_capacity(array.len()), Vec::new());
             for (row, view) in array.as_binary_view().views().iter().enumerate() {
                 key.clear();

@@ -11,12 +11,13 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBa
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{FilterBuilder, concat, take};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use futures::{StreamExt, TryStreamExt};
 use sql_executor::Row;
 use sql_planner::ColumnId;
 use sql_types::Type;
 
 pub(crate) use self::builder::{Builder, data_type, to_array, value};
-pub(crate) use self::keys::{key_array, key_type, trimmed};
+pub(crate) use self::keys::{is_copied_into_keys, key_array, key_type, trimmed};
 pub(crate) use self::stream::{Batches, Sink, produce};
 use crate::error::Result;
 
@@ -119,8 +120,14 @@ pub(crate) fn types(columns: &[Column]) -> Vec<Type> {
     columns.iter().map(|(_, ty)| *ty).collect()
 }
 
-fn content_size(array: &ArrayRef) -> usize {
+/// Splits batches that exceed [`MAX_BYTES`].
+pub(crate) fn limit_size(batches: Batches) -> Batches {
+    batches.map_ok(|batch| futures::stream::iter(batch.split(usize::MAX, MAX_BYTES).map(Ok))).try_flatten().boxed()
+}
+
+pub(crate) fn content_size(array: &ArrayRef) -> usize {
     match array.data_type() {
+        DataType::BinaryView if array.as_binary_view().data_buffers().is_empty() => 16 * array.len(),
         DataType::Utf8View => 16 * array.len() + array.as_string_view().total_buffer_bytes_used(),
         DataType::BinaryView => 16 * array.len() + array.as_binary_view().total_buffer_bytes_used(),
         _ => 8 * array.len(),

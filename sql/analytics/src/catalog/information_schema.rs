@@ -47,7 +47,7 @@ pub(super) const TABLES: &[Declaration] = &[
                   interval_type varchar=null, interval_precision int4=null, collation_schema name=null, identity_start varchar,
                   identity_increment varchar, identity_maximum varchar, identity_minimum varchar, identity_cycle varchar,
                   is_updatable varchar",
-        source: Source::Selected(columns),
+        source: Source::PerColumn(columns),
     },
     Declaration {
         oid: 13_005,

@@ -66,6 +66,8 @@ enum Source {
     Catalog(fn(&Context) -> Vec<Row>),
     /// Describes the definitions that the scan has selected.
     Selected(fn(&Selection) -> Vec<Row>),
+    /// The same, with a row for each column of a relation.
+    PerColumn(fn(&Selection) -> Vec<Row>),
     /// Called for each relation that users have created.
     PerRelation(fn(&Context, &Table) -> Vec<Row>),
     /// Called for each type, routine, trigger and so on.
@@ -168,7 +170,7 @@ pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
     let defined = match (&*table.name, TABLES.get(&table.oid).map(|system| system.source)) {
         (_, None | Some(Source::Empty | Source::Builtin(_, None))) => 0,
         ("pg_namespace" | "schemata", _) => names::SYSTEM_SCHEMAS.len() + catalog.schema_count(),
-        ("pg_attribute" | "columns" | "pg_depend", _) => 10 * relations,
+        ("pg_depend", _) | (_, Some(Source::PerColumn(_))) => 10 * relations,
         ("pg_proc", _) | (_, Some(Source::PerObject(_))) => objects,
         ("pg_class" | "pg_type", _) => 2 * relations + objects,
         (_, Some(Source::Selected(_) | Source::PerRelation(_))) => relations,
@@ -197,6 +199,12 @@ async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result
         Source::Empty => Vec::new(),
         Source::Catalog(rows) => rows(context),
         Source::Selected(rows) => rows(selection),
+        Source::PerColumn(rows) => {
+            let count: usize = selection.relations().map(|relation| relation.columns.len()).sum();
+            // About half of a row's memory is its strings.
+            context.memory().check(2 * count * system.table.columns.len() * size_of::<Datum>())?;
+            rows(selection)
+        }
         Source::PerRelation(rows) => selection.tables().flat_map(|relation| rows(context, relation)).collect(),
         Source::Engine(rows) => rows(selection).await?,
         Source::PerObject(row) => selection.objects().filter_map(|object| row(context, object)).collect(),

@@ -38,7 +38,7 @@ pub(super) const TABLES: &[Declaration] = &[
                   attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool, attidentity char,
                   attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, attcollation oid, attacl _text=null,
                   attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, attmissingval _text",
-        source: Source::Selected(attributes),
+        source: Source::PerColumn(attributes),
     },
     Declaration {
         oid: PG_ATTRDEF,

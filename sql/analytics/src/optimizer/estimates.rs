@@ -204,6 +204,12 @@ impl<'a> Estimates<'a> {
         self.firsts.get(&scan.first).map_or(0.0, |address| self.scans[address].statistics.rows)
     }
 
+    /// The size of one stored row from each table that a plan reads.
+    pub(super) fn row_bytes(&self, plan: &Plan) -> f64 {
+        let addresses = plan.nodes().filter_map(|node| if let Node::Scan(scan) = node { self.firsts.get(&scan.first) } else { None });
+        addresses.map(|address| self.scans[address].statistics.row_bytes()).sum()
+    }
+
     /// The fraction of a table that the columnar cache holds, if that is known.
     pub(super) fn coverage(&self, table: &Table) -> Option<f64> {
         let Execution { context, tuning, resources, .. } = self.execution;

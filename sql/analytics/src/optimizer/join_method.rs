@@ -12,7 +12,7 @@ use crate::batch;
 use crate::operator::{Join, JoinMethod, Kind, Operator, Tree};
 use crate::rewrite::{reads_work_table, split_keys};
 
-/// The assumed memory of a held row, for deciding whether a join that cannot spill is safe.
+/// The least memory assumed for a held row, for deciding whether a join that cannot spill is safe.
 const ROW_BYTES: f64 = 200.0;
 /// The least part of its left input that an anti join is assumed to return.
 const UNMATCHED_MIN: f64 = 0.02;
@@ -85,8 +85,8 @@ impl Optimizer<'_> {
         goal.cheapest(plans)
     }
 
-    fn fits_in_memory(&self, rows: f64) -> bool {
-        rows * ROW_BYTES <= self.tuning.work_bytes as f64
+    fn fits_in_memory(&self, step: &Step, rows: f64) -> bool {
+        rows * self.estimates.row_bytes(step.input.plan).max(ROW_BYTES) <= self.tuning.work_bytes as f64
     }
 
     fn hash_join(&self, step: &Step, right: &Tree, join: &Join, rows: f64, matching: f64, goal: &Goal) -> Option<Tree> {
@@ -99,7 +99,12 @@ impl Optimizer<'_> {
         };
         let sides = [right.estimate, step.left.estimate];
         if step.in_order {
-            return plan(JoinMethod::BuildRightInOrder, sides, true, penalty + cost::penalty(!self.fits_in_memory(right.estimate.rows)));
+            return plan(
+                JoinMethod::BuildRightInOrder,
+                sides,
+                true,
+                penalty + cost::penalty(!self.fits_in_memory(step, right.estimate.rows)),
+            );
         }
         let build_left = plan(JoinMethod::BuildLeft, [sides[1], sides[0]], step.returns_pairs(), penalty);
         goal.cheapest([plan(JoinMethod::BuildRight, sides, true, penalty), build_left])
@@ -113,7 +118,7 @@ impl Optimizer<'_> {
         let keys = (left.rows * goal.fraction).clamp(1.0, batch::MAX_ROWS as f64).log2().ceil().exp2();
         let right = self.search(step.input.plan, &Goal { lookup, keys, ..ALL })?;
         let per_batch = right.estimate.total + right.estimate.rows * cost::BUILD + keys * cost::ROW_BY_ROW;
-        let fits = self.fits_in_memory(right.estimate.rows);
+        let fits = self.fits_in_memory(step, right.estimate.rows);
         let first = cost::penalty(!self.tuning.nested_loop) + cost::penalty(step.in_order && !fits) + right.estimate.startup;
         let total = left.total + first + (per_batch * left.rows / keys - right.estimate.startup).max(0.0) + matching;
         let method = if step.in_order || fits { JoinMethod::LookupInOrder } else { JoinMethod::Lookup };

@@ -43,7 +43,9 @@ fn prepare(plan: &mut Plan, context: &Context, is_delicate: Option<&dyn Fn(&Node
         plan.node = Node::Limit(Some(Expr::literal(0, Type::Int8)), None);
     }
     let has_subquery = matches!(plan.node, Node::Filter(_) | Node::Map(_)) && plan.node.expressions().into_iter().any(Expr::needs_io);
-    if is_delicate.is_some_and(|is_delicate| has_subquery && !plan.nodes().any(is_delicate)) {
+    // A join would change the order of a function's rows, which queries such as `ARRAY(SELECT ... FROM unnest(...))` rely on.
+    let reads_table = || plan.nodes().any(|node| matches!(node, Node::Scan(_) | Node::Shared(..) | Node::WorkTable(..)));
+    if is_delicate.is_some_and(|is_delicate| has_subquery && reads_table() && !plan.nodes().any(is_delicate)) {
         decorrelate::convert(plan, &context.eval());
     }
     let rewritten = planned_inputs(plan);

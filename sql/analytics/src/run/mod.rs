@@ -213,7 +213,10 @@ impl Frame {
     /// The values of expressions for each row of an operator.
     fn values(&self, operator: &Tree, exprs: &[Expr]) -> Result<Vec<Batches>> {
         let layout = columns_of(exprs);
-        Ok(self.start(operator, &layout)?.into_iter().map(|stream| self.execution.compute(stream, &layout, exprs)).collect())
+        let streams = self.start(operator, &layout)?.into_iter().map(|stream| self.execution.compute(stream, &layout, exprs));
+        // The rows of a join can share a large value, which is copied into each row's key.
+        let may_copy = exprs.iter().any(|expr| crate::batch::is_copied_into_keys(expr.ty));
+        Ok(streams.map(|stream| if may_copy { crate::batch::limit_size(stream) } else { stream }).collect())
     }
 
     /// Like [`Self::values`], as one stream.

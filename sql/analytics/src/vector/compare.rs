@@ -8,10 +8,11 @@ use sql_planner::{Comparison, Expr};
 use sql_types::{Datum, Numeric, Type};
 
 use super::{evaluate, single};
-use crate::batch::{Batch, decimal, key_array, to_array};
+use crate::batch::{Batch, MAX_BYTES, content_size, decimal, is_copied_into_keys, key_array, to_array};
 
 fn keys(expr: &Expr, batch: &Batch) -> Option<ArrayRef> {
-    key_array(&evaluate(expr, batch)?, expr.ty).ok()
+    let values = evaluate(expr, batch).filter(|values| !is_copied_into_keys(expr.ty) || content_size(values) <= 2 * MAX_BYTES)?;
+    key_array(&values, expr.ty).ok()
 }
 
 pub(super) fn compare(comparison: Comparison, left: &Expr, right: &Expr, batch: &Batch) -> Option<BooleanArray> {

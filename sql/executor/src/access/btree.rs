@@ -109,6 +109,11 @@ impl BtreeSearch {
     /// The keys in ascending order.
     pub(super) async fn keys(&self, context: &Context, index: &BoundIndex) -> Result<Keys> {
         let (mut prefixes, mut exact) = (vec![layout::key(index.definition.storage, [])], true);
+        // Each prefix becomes two keys of a range.
+        let check_memory = |prefixes: &[Vec<u8>], copies: usize, added_bytes: usize| {
+            let bytes: usize = prefixes.iter().map(|prefix| copies * prefix.len() + added_bytes).sum();
+            context.memory().check(3 * bytes)
+        };
         for (part, condition) in self.equalities.iter().enumerate() {
             match context.value(&condition.operand, &[]).await? {
                 Datum::Null if condition.form != Form::Null => return Ok(Keys::NONE),
@@ -119,9 +124,15 @@ impl BtreeSearch {
                     if !exact {
                         break;
                     }
+                    check_memory(&prefixes, values.len(), values.iter().map(|value| value.len()).sum())?;
                     prefixes = prefixes.iter().flat_map(|prefix| values.iter().map(|value| [&prefix[..], value].concat())).collect();
                 }
-                value => prefixes.iter_mut().for_each(|prefix| index.push_key(prefix, part, &value)),
+                value => {
+                    if prefixes.len() > 1 {
+                        check_memory(&prefixes, 1, value.memory_size())?;
+                    }
+                    prefixes.iter_mut().for_each(|prefix| index.push_key(prefix, part, &value));
+                }
             }
         }
         if exact && self.reads_points(index) {
@@ -132,6 +143,7 @@ impl BtreeSearch {
             Box::pin(self.apply_bounds(context, &mut suffixes)).await?;
         }
         let Suffixes { start, end, .. } = suffixes;
+        check_memory(&prefixes, 1, start.len().max(end.len()))?;
         let range = |prefix: &Vec<u8>| KeyRange { start: [&prefix[..], &start].concat().into(), end: [&prefix[..], &end].concat().into() };
         Ok(if start < end { Keys::Ranges { ranges: prefixes.iter().map(range).collect(), exact } } else { Keys::NONE })
     }

@@ -19,6 +19,8 @@ const INDEX_FETCH_COST: f64 = 3.0;
 const TERM_FETCH_COST: f64 = 3.5;
 /// How many levels of `OR` within `AND` are searched.
 const UNION_DEPTH_MAX: usize = 3;
+/// The most plain conjuncts that are tried with each alternative of an `OR`.
+const SHARED_CONJUNCTS_MAX: usize = 32;
 
 /// The settings `enable_seqscan`, `enable_indexscan` and `enable_bitmapscan`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -117,7 +119,7 @@ impl Demand<'_> {
 
     /// Searches for each alternative of one conjunct together with the plain conjuncts, if that costs less than `cost_max`.
     fn union(self, conjuncts: &[&Expr], position: usize, cost_max: f64, depth: usize) -> Option<Choice> {
-        let plain: Vec<_> = conjuncts.iter().copied().filter(|conjunct| conjunct.kind != ExprKind::Or).collect();
+        let plain: Vec<_> = conjuncts.iter().copied().filter(|conjunct| conjunct.kind != ExprKind::Or).take(SHARED_CONJUNCTS_MAX).collect();
         let (mut union, mut is_implied) = (Choice::scan(0.0), true);
         for alternative in alternatives(conjuncts[position]) {
             let all = [plain.clone(), alternative.conjuncts()].concat();

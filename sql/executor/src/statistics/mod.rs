@@ -56,6 +56,11 @@ impl TableStatistics {
         Self { rows: rows.max(1.0), sample: None }
     }
 
+    /// The mean size of a stored row, or zero if it is unknown.
+    pub fn row_bytes(&self) -> f64 {
+        self.sample.as_ref().map_or(0.0, |sample| sample.bytes as f64 / sample.rows.len().max(1) as f64)
+    }
+
     /// The distribution of a column, if it is known.
     pub fn column(&self, position: usize) -> Option<&ColumnSummary> {
         let sample = self.sample.as_ref()?;
