@@ -283,7 +283,9 @@ class CopyFormats(unittest.TestCase):
         data = '\ufeff{"id": 1, "ID": 5}\r\n{"id": 2, "h": [{"a": "1", "b": null}, "c=>2"]}\n'.encode()
         self.assertEqual(load(self.ours, "t", "format jsonl", data), 2)
         self.assertEqual(unload(self.ours, "t", "format jsonl"), b'{"id":1,"h":null}\n{"id":2,"h":[{"a": "1", "b": null},{"c": "2"}]}\n')
-        self.assertEqual(load(self.ours, "t", "format jsonl", b'{"ID": 3}'), "22P04")
+        self.ours.execute('alter table t add "userId" int')
+        for line in (b'{"ID": 3}', b'{"userid": 3}'):
+            self.assertEqual(load(self.ours, "t", "format jsonl", line), "22P04", line)
 
     def test_json_lines_match_postgresql(self) -> None:
         query = "select id, b, j, f, n, free, t, raw, d, ts, tz, iv, doc, m, p, ints, '{{1},{2}}'::int[] as grid from typed order by id"

@@ -117,6 +117,10 @@ class Estimates(Case):
         self.db.execute(insert.format("-g"))
         self.assert_near("select * from s where n < 0")
 
+    def test_statistics_give_the_mean_width(self) -> None:
+        self.db.execute("create table widths as select repeat('x', 100 * (g % 3)) as t from generate_series(1, 300) g")
+        self.assertIn(outcome(self.db, "select avg_width from pg_stats where tablename = 'widths'")[0][0], range(100, 105))
+
     def test_observed_rows_correct_later_estimates(self) -> None:
         self.db.execute("create table c as select g, g % 50 a, g % 50 b from generate_series(1, 5000) g")
         having = "select g from c group by g having sum(a) = sum(b)"

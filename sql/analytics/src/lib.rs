@@ -103,7 +103,7 @@ impl QueryEngine for Analytics {
     async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, _verbose: bool) -> Result<Vec<String>> {
         let started = Instant::now();
         let plan = self.describe(query, context, analyze).await?;
-        Ok(plan.render(ExplainOptions::new(analyze), Some(started.elapsed())))
+        Ok(plan.render(ExplainOptions::new(analyze), None, Some(started.elapsed())))
     }
 
     async fn describe(&self, query: &Query, context: &Arc<Context>, analyze: bool) -> Result<PlanNode> {

@@ -151,14 +151,19 @@ impl Plan {
         ensure!(self.ctes.is_empty(), FEATURE_NOT_SUPPORTED, "EXPLAIN of a data-modifying WITH query is not supported");
         context.transaction().finish_statement().await?;
         let mut started = Instant::now();
-        let mut plan = self.operation.describe(context, options.analyze).await?;
+        let mut plan = self.operation.describe(context, false).await?;
+        let planning = started.elapsed();
+        if options.analyze {
+            started = Instant::now();
+            plan = self.operation.describe(context, true).await?;
+        }
         // Only the query engine measures its operators.
         if options.analyze && plan.actual.is_none() {
             started = Instant::now();
             let rows = self.count_rows(context).await?;
             plan.actual = Some(Measurement { loops: 1, rows, startup: started.elapsed(), total: started.elapsed() });
         }
-        Ok(plan.render(options, options.analyze.then(|| started.elapsed())))
+        Ok(plan.render(options, Some(planning), options.analyze.then(|| started.elapsed())))
     }
 
     async fn count_rows(&self, context: &Context) -> Result<u64> {

@@ -10,7 +10,7 @@ use super::{Declaration, Source, optional_array};
 pub(super) const TABLES: &[Declaration] = &[Declaration {
     oid: 12_090,
     name: "pg_stats",
-    columns: "schemaname name, tablename name, attname name, inherited bool=f, null_frac float4, avg_width int4=null, n_distinct float4,
+    columns: "schemaname name, tablename name, attname name, inherited bool=f, null_frac float4, avg_width int4, n_distinct float4,
               most_common_vals _text, most_common_freqs _float4, histogram_bounds _text, correlation float4=null,
               most_common_elems _text=null, most_common_elem_freqs _float4=null, elem_count_histogram _float4=null",
     source: Source::Engine(|selection| Box::pin(rows(selection))),
@@ -38,6 +38,7 @@ async fn rows(selection: &Selection<'_>) -> Result<Vec<Row>> {
                 &*table.name,
                 &*column.name,
                 real(summary.nulls),
+                summary.width.round() as i64,
                 real(if share > 0.1 { -share.min(1.0) } else { summary.distinct.round() }),
                 optional_array(summary.common.iter().map(|(value, _)| text(value))),
                 optional_array(summary.common.iter().map(|(_, fraction)| real(*fraction))),

@@ -104,15 +104,16 @@ impl PlanNode {
     }
 
     /// The rows of the result of `EXPLAIN`.
-    pub fn render(&self, options: ExplainOptions, execution_time: Option<Duration>) -> Vec<String> {
-        let (mut lines, time) = (Vec::new(), execution_time.filter(|_| options.summary).map(milliseconds));
+    pub fn render(&self, options: ExplainOptions, planning: Option<Duration>, execution: Option<Duration>) -> Vec<String> {
+        let times = [("Planning Time", planning), ("Execution Time", execution)].into_iter().filter(|_| options.summary);
+        let (mut lines, times) = (Vec::new(), times.filter_map(|(name, time)| Some((name, milliseconds(time?)))));
         if options.json {
             self.write_json(6, options, &mut lines);
-            let time = time.map(|time| format!(",\n    \"Execution Time\": {time:.3}")).unwrap_or_default();
+            let time: String = times.map(|(name, time)| format!(",\n    \"{name}\": {time:.3}")).collect();
             return vec![format!("[\n  {{\n    \"Plan\": {{\n{}\n    }}{time}\n  }}\n]", lines.join("\n"))];
         }
         self.write_text(0, options, &mut lines);
-        lines.extend(time.map(|time| format!("Execution Time: {time:.3} ms")));
+        lines.extend(times.map(|(name, time)| format!("{name}: {time:.3} ms")));
         lines
     }
 
@@ -182,11 +183,16 @@ mod tests {
         let scan =
             || PlanNode { details: vec![("Filter", "(a = '\"')".into())], ..PlanNode::new("Seq Scan", estimate, Vec::new()).on("t") };
         let plan = PlanNode::new("Append", estimate, vec![scan(), scan()]);
-        let text = plan.render(ExplainOptions::new(false), None);
+        let text = plan.render(ExplainOptions::new(false), None, None);
         assert_eq!(text[1..3], ["  ->  Seq Scan on t  (cost=0.50..1.23 rows=2 width=0)", "        Filter: (a = '\"')"]);
-        let json = plan.render(ExplainOptions { json: true, ..ExplainOptions::new(true) }, Some(Duration::from_millis(2)));
+        let json = plan.render(
+            ExplainOptions { json: true, ..ExplainOptions::new(true) },
+            Some(Duration::from_millis(1)),
+            Some(Duration::from_millis(2)),
+        );
         let json: Value = serde_json::from_str(&json[0]).unwrap();
         assert_eq!(json[0]["Plan"]["Plans"][1]["Filter"], "(a = '\"')");
         assert_eq!((&json[0]["Plan"]["Total Cost"], &json[0]["Execution Time"]), (&1.23.into(), &2.0.into()));
+        assert_eq!(json[0]["Planning Time"], 1.0);
     }
 }

@@ -11,6 +11,8 @@ const VALUE_BYTES_MAX: usize = 256;
 pub struct ColumnSummary {
     /// The fraction of rows that are NULL.
     pub nulls: f64,
+    /// The mean size of the other values when they are stored.
+    pub width: f64,
     /// The number of distinct other values in the table.
     pub distinct: f64,
     /// The most common values with their fractions of all rows, most frequent first.
@@ -24,6 +26,8 @@ impl ColumnSummary {
         let sampled = values.len().max(1) as f64;
         values.retain(|value| !value.is_null());
         let present = values.len() as f64;
+        let mut encoded = Vec::new();
+        values.iter().for_each(|value| sql_types::encoding::encode_value(value, &mut encoded));
         values.retain(|value| value.memory_size() <= VALUE_BYTES_MAX);
         values.sort_unstable();
         let mut runs: Vec<_> = values.chunk_by(|a, b| a == b).collect();
@@ -39,7 +43,7 @@ impl ColumnSummary {
         let common = runs.iter().take(COMMON_VALUES_MAX).map(|run| (run[0].clone(), run.len() as f64 / sampled)).collect();
         let (bounds, last) = (values.len().min(HISTOGRAM_BUCKETS + 1), values.len().saturating_sub(1));
         let histogram = (0..bounds).map(|bound| values[bound * last / (bounds - 1).max(1)].clone()).collect();
-        Self { nulls: 1.0 - present / sampled, distinct, common, histogram }
+        Self { nulls: 1.0 - present / sampled, width: encoded.len() as f64 / present.max(1.0), distinct, common, histogram }
     }
 
     /// The fraction of rows that have this value.

@@ -9,12 +9,16 @@ use sql_types::{Datum, Env, Error, Function, Result, resolve_function, sqlstate}
 
 use super::Layout;
 
-/// The position of each column, by name.
-pub(super) struct Members(HashMap<String, usize>);
+/// The position of each column, by its name and by its name in lower case.
+pub(super) struct Members {
+    exact: HashMap<String, usize>,
+    folded: HashMap<String, usize>,
+}
 
 impl Members {
     pub(super) fn new(layout: &Layout) -> Self {
-        Self(layout.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), position)).collect())
+        let exact: HashMap<_, _> = layout.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), position)).collect();
+        Self { folded: exact.iter().map(|(name, position)| (name.to_lowercase(), *position)).collect(), exact }
     }
 
     /// The JSON text of each column that a line has.
@@ -24,7 +28,7 @@ impl Members {
         let invalid = |message: String| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
         match members.map_err(|cause| invalid("the line is not a JSON object".into()).with_detail(cause.to_string()))? {
             (members, None) => Ok(members),
-            (_, Some(name)) => Err(invalid(format!("member {name:?} differs from column {:?} only in case", name.to_lowercase()))),
+            (_, Some(name)) => Err(invalid(format!("member {name:?} differs from the name of a column only in case"))),
         }
     }
 }
@@ -38,13 +42,13 @@ impl<'de> Visitor<'de> for &Members {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut members, mut similar) = (vec![None; self.0.len()], Vec::new());
+        let (mut members, mut similar) = (vec![None; self.exact.len()], Vec::new());
         while let Some(name) = map.next_key::<String>()? {
-            match self.0.get(&name) {
+            match self.exact.get(&name) {
                 Some(position) => members[*position] = Some(map.next_value::<&RawValue>()?.get()),
                 None => {
                     map.next_value::<IgnoredAny>()?;
-                    similar.extend(self.0.get(&name.to_lowercase()).map(|position| (*position, name)));
+                    similar.extend(self.folded.get(&name.to_lowercase()).map(|position| (*position, name)));
                 }
             }
         }
