@@ -117,6 +117,10 @@ class Estimates(Case):
         self.db.execute(insert.format("-g"))
         self.assert_near("select * from s where n < 0")
 
+    def test_statistics_give_the_mean_width(self) -> None:
+        self.db.execute("create table widths as select repeat('x', 100 * (g % 3)) as t from generate_series(1, 300) g")
+        self.assertIn(outcome(self.db, "select avg_width from pg_stats where tablename = 'widths'")[0][0], range(100, 105))
+
     def test_observed_rows_correct_later_estimates(self) -> None:
         self.db.execute("create table c as select g, g % 50 a, g % 50 b from generate_series(1, 5000) g")
         having = "select g from c group by g having sum(a) = sum(b)"
@@ -217,6 +221,13 @@ class SmallMemory(Case):
             self.assertEqual(outcome(self.db, sql), [(12000,)], sql)
             self.other.execute("set temp_file_limit = '1MB'")
             self.assertEqual(outcome(self.other, sql), "53400", sql)
+
+    def test_a_join_does_not_keep_its_order_if_wide_rows_would_not_fit(self) -> None:
+        self.db.execute("set enable_columnar_cache = off; create table wider (k int, t text)")
+        for first in range(0, 5000, 1000):
+            self.db.execute(f"insert into wider select id, repeat(t, 2) from wide where id between {first} and {first + 999}")
+        sql = "select id, length(wider.t) from wide left join wider on k = id order by id limit 2"
+        self.assertEqual(outcome(self.db, sql), [(0, 1920), (1, 1920)])
 
 
 if __name__ == "__main__":
