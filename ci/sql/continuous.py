@@ -233,9 +233,10 @@ class Continuous(unittest.TestCase):
         create(self.ours, "slow", "select id from t")
         self.ours.execute("create index on slow (stuck(id)); reset role")
         create(self.ours, "v", "select count(*) from t")
-        for count in (1, 2):
-            self.ours.execute("insert into t (id) values (%s)", [count])
-            wait_for("the other view", lambda count=count: outcome(self.ours, "table v") == [(count,)])
+        self.ours.execute("insert into t (id) values (1)")
+        wait_for("the other view", lambda: outcome(self.ours, "table v") == [(1,)])
+        self.ours.execute("insert into t (id) values (2)")
+        wait_for("its next change", lambda: outcome(self.ours, "table v") == [(2,)])
         self.assertEqual(status(self.ours, "state")[0], ("behind",))
 
     def test_a_concurrent_index_build_follows_the_view(self) -> None:
