@@ -15,7 +15,7 @@ use crate::key::{Key, PartitionId};
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, Relocation};
 use crate::storage::record::{self, Record};
-use crate::value::{LargeValue, with_large};
+use crate::value::{Large, LargeValue, with_large};
 use crate::wheel::BATCH;
 
 /// Defragmentation counters since the last `CONFIG RESETSTAT`.
@@ -164,6 +164,9 @@ impl Shard {
             }
             Position::Collections { index, cursor } => {
                 let large = self.larges.slot_mut(index)?.as_mut();
+                if matches!(large, Some(Large::Hash(_))) {
+                    self.indexing.invalidate_addresses();
+                }
                 let next = large.and_then(|large| with_large!(large, large => large.defrag(&mut self.heap, pass, cursor)));
                 Position::Collections { index: index + usize::from(next.is_none()), cursor: next.unwrap_or(0) }
             }

@@ -2,13 +2,18 @@
 //!
 //! The feed is written below the command layer, where a key is touched or unlinked. It therefore also covers expiry, eviction,
 //! replay, rollback and work done while the shard is on another core. It may report a key that did not change.
+//!
+//! An index reads vectors where their hashes store them, by *address*. Code that moves or frees a hash's elements must either report the
+//! key to the feed, or call [`Indexing::invalidate_addresses`].
 
+use crate::collection::View;
 use crate::collection::elements::Elements;
 use crate::key::{Db, PartitionId};
 use crate::modified_keys::{Fate, ModifiedKeys, Touch};
 use crate::shard::{Kind, Shard};
 use crate::storage::heap::Handle;
-use crate::storage::record::Record;
+use crate::storage::record::{Record, Shape};
+use crate::value::Large;
 
 /// A feed that outgrows this, as in one huge script, reports whole databases instead.
 const FEED_BYTES_MAX: usize = 64 << 20;
@@ -19,6 +24,7 @@ pub(crate) struct Indexing {
     feed: ModifiedKeys,
     /// Index memory by database.
     bytes: Vec<usize>,
+    address_epoch: u32,
 }
 
 impl Indexing {
@@ -42,6 +48,10 @@ impl Indexing {
         for db in dbs.iter().filter(|db| self.prefixes.iter().any(|(indexed, _)| indexed == *db)) {
             self.feed.note(*db, b"", None);
         }
+    }
+
+    pub(crate) fn invalidate_addresses(&mut self) {
+        self.address_epoch = self.address_epoch.wrapping_add(1);
     }
 
     pub(crate) fn bytes_of(&self, db: Db) -> usize {
@@ -110,6 +120,30 @@ impl Shard {
         let record = self.live_record(db, &key, now).filter(|record| record.kind() == Kind::Hash)?;
         let elements = Elements::of(self.view_of(record, now), Kind::Hash);
         Some(HashView { elements, partition: key.partition(), expires_at: record.ends_at().map(|end| end.0) })
+    }
+
+    /// The address of a field's value. It is valid until the feed reports the key, or [`Shard::address_epoch`] changes. A packed or
+    /// detached hash has no addresses, nor has one with field TTLs.
+    #[doc(hidden)]
+    pub fn field_address(&self, db: Db, key: &[u8], field: &[u8], now: u64) -> Option<u32> {
+        match self.view_of(self.live_record(db, &self.key(key), now)?, now) {
+            View::Large(Large::Hash(members), heap) if !members.is_detached() => members.find(heap, field).map(Handle::bits),
+            _ => None,
+        }
+    }
+
+    /// The value at an address, given the lengths of the field's name and value.
+    #[doc(hidden)]
+    #[inline]
+    pub fn value_at(&self, address: u32, name_bytes: usize, value_bytes: usize) -> Option<&[u8]> {
+        let end = Shape::new(name_bytes, value_bytes, None).bytes();
+        self.heap.bytes_if_allocated(Handle::from_bits(address)?)?.get(end - value_bytes..end)
+    }
+
+    /// Changes when the values of unchanged hashes may have moved.
+    #[doc(hidden)]
+    pub fn address_epoch(&self) -> u32 {
+        self.indexing.address_epoch
     }
 
     /// Visits one bucket of a partition's keys, expired ones included. Returns the next cursor, or `None` at the end.

@@ -1,7 +1,7 @@
 //! The layout of the data directory.
 //!
 //! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
+//! `snap/{id}/manifest` · `c{core}.graph`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
 //! archived.
 
 use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
@@ -61,6 +61,11 @@ impl DataDir {
     /// Exists while some writes bypass the WAL; see [`crate::snapshot::Unlogged`].
     pub fn unlogged(&self) -> PathBuf {
         self.root.join("unlogged")
+    }
+
+    /// One core's [vector graphs](crate::graph_file).
+    pub fn graph_file(&self, core: u16) -> PathBuf {
+        self.root.join(format!("c{core}.graph"))
     }
 
     /// The directory of all WAL segments and generation manifests.

@@ -10,6 +10,7 @@ pub mod commit;
 #[doc(hidden)]
 pub mod counter_floor;
 pub mod data_dir;
+pub mod graph_file;
 pub mod raft_log;
 pub mod records;
 pub mod recovery;

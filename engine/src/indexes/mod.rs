@@ -1,10 +1,11 @@
 //! Search indexes: each core's part of them, and the queries that it is running. See `docs/internals/search.md`.
 //!
-//! Only definitions are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
+//! Only definitions and the links of vector graphs are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
 //! once per iteration and before each query slice.
 
 pub(crate) mod cursors;
 pub(crate) mod fanout;
+mod graphs;
 mod queries;
 pub(crate) mod source;
 
@@ -56,6 +57,7 @@ pub(crate) struct Indexes {
     link_after_ns: u64,
     /// The core's command count when vectors were last linked.
     commands_seen: u64,
+    graphs: graphs::Graphs,
     garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
 }
 
@@ -81,7 +83,7 @@ pub(crate) struct Pending {
 impl Indexes {
     /// Whether the event loop should poll the indexes again without sleeping.
     pub(crate) fn has_work(&self, shard: &Shard) -> bool {
-        shard.has_indexed_changes() || !self.garbage.is_empty() || self.next_busy().is_some()
+        shard.has_indexed_changes() || !self.garbage.is_empty() || self.graphs.is_busy() || self.next_busy().is_some()
     }
 
     /// Adopts new definitions and applies changed keys. Returns the queries of dropped indexes. A core that is loading keeps no
@@ -127,11 +129,12 @@ impl Indexes {
         let (mut previous, mut prefixes) = (std::mem::take(&mut self.local), Vec::new());
         for (db, schema) in catalog.iter().filter(|(db, _)| db.0 < shard.db_count()) {
             let kept = previous.extract_if(.., |local| local.db == db && local.index.schema() == schema).next();
-            self.local.push(kept.unwrap_or_else(|| LocalIndex {
-                db,
-                index: Index::new(schema.clone(), seed),
-                running: Vec::new(),
-                paused_by: None,
+            self.local.push(kept.unwrap_or_else(|| {
+                let mut index = Index::new(schema.clone(), seed);
+                if self.graphs.is_unread() {
+                    index.begin_restore();
+                }
+                LocalIndex { db, index, running: Vec::new(), paused_by: None }
             }));
             prefixes.extend(schema.prefixes().iter().map(|prefix| (db, prefix.clone())));
         }
@@ -139,6 +142,7 @@ impl Indexes {
         let mut orphans = Vec::new();
         for LocalIndex { db, index, running, .. } in previous {
             shard.set_index_bytes(db, 0);
+            self.graphs.is_outdated |= index.graph_counts() != (0, 0);
             self.garbage.push(index.into_garbage());
             orphans.extend(running);
         }
@@ -154,6 +158,7 @@ impl Indexes {
                 if let Touch::Key(_, key, _) = change {
                     index.refresh(&Database { shard, db, now }, key, running);
                 } else {
+                    self.graphs.is_outdated |= index.graph_counts() != (0, 0);
                     let empty = Index::new(index.schema().clone(), seed);
                     let mut garbage = std::mem::replace(index, empty).into_garbage();
                     // A small index is freed here, so that a run of flushes cannot pile them up.

@@ -91,11 +91,11 @@ impl<K: Kernel> Context<'_, K> {
     /// Linking a vector takes far longer than an ordinary iteration, so it gets at most half the time while clients are active.
     fn link_vectors(&mut self, at: usize, commands: u64) {
         let (indexes, started_ns) = (&mut *self.indexes, self.kernel.stamp_ns());
-        let LocalIndex { index, running, .. } = &mut indexes.local[at];
+        let LocalIndex { db, index, running, .. } = &mut indexes.local[at];
         if started_ns < indexes.link_after_ns || !index.has_work() {
             return;
         }
-        index.link_vectors();
+        index.link_vectors_of(&Database { shard: self.shard, db: *db, now: self.now.wall.0 });
         if std::mem::replace(&mut indexes.commands_seen, commands) != commands || !running.is_empty() {
             indexes.link_after_ns = started_ns + 2 * self.kernel.stamp_ns().saturating_sub(started_ns);
         }

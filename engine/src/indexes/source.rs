@@ -49,6 +49,18 @@ impl search::Source for Database<'_> {
     fn json(&self, key: &[u8]) -> Option<Box<dyn search::Json + '_>> {
         Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?, RefCell::default())))
     }
+
+    fn address(&self, key: &[u8], field: &[u8]) -> Option<u32> {
+        self.shard.field_address(self.db, key, field, self.now)
+    }
+
+    fn value_at(&self, address: u32, name_bytes: usize, value_bytes: usize) -> Option<&[u8]> {
+        self.shard.value_at(address, name_bytes, value_bytes)
+    }
+
+    fn address_epoch(&self) -> u32 {
+        self.shard.address_epoch()
+    }
 }
 
 impl search::Hash for StoredHash<'_> {

@@ -9,6 +9,7 @@ use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
 use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
 use persistence::data_dir::DataDir;
+use persistence::graph_file::GraphFile;
 use persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
 use persistence::server::Context;
 use persistence::snapshot::Snapshotter;
@@ -84,6 +85,9 @@ impl<K: Kernel> Core<K> {
             RecoveryStep::Loaded(identity, snapshotter) => {
                 self.begin_log(identity.node, identity.generation, identity.clock_ms);
                 self.snapshotter = Some(snapshotter);
+                if let Some(dir) = &self.executor.settings.dir {
+                    self.indexes.open_graph_file(GraphFile::new(DataDir::new(dir), identity));
+                }
                 self.open_libraries();
             }
             RecoveryStep::Failed => self.stop = Stop::Stopped,
@@ -182,6 +186,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
         let (owner, number) = FileOwner::of(token);
         match owner {
+            FileOwner::Keeper if GraphFile::owns(number) => self.indexes.take_file(number, outcome),
             FileOwner::Snapshot | FileOwner::Keeper => {
                 if let Some(snapshotter) = &mut self.snapshotter {
                     snapshotter.take_file(owner, number, outcome);
@@ -241,6 +246,15 @@ impl<K: Kernel> Core<K> {
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
         if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {
             snapshotter.tick(&mut persistence_context!(self));
+        }
+        // Also without an index, whose file a crash may have left.
+        self.poll_graphs();
+    }
+
+    /// Advances the saving or restoring of vector graphs.
+    pub(crate) fn poll_graphs(&mut self) {
+        if !self.is_loading() && !self.is_draining() {
+            self.indexes.poll_graphs(&mut persistence_context!(self));
         }
     }
 

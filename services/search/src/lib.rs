@@ -18,6 +18,8 @@ mod text;
 mod vector;
 
 pub use index::Index;
+#[doc(hidden)]
+pub use index::hnsw::GraphCursor;
 pub use info::describe;
 pub use partitions::Partitions;
 pub use query::execution::{Execution, KeyFilter};

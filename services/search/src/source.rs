@@ -19,6 +19,52 @@ pub trait Source {
     fn json(&self, _key: &[u8]) -> Option<Box<dyn Json + '_>> {
         None
     }
+    /// The address of a hash field's value, if it has one. It is valid until the key is refreshed or the epoch changes.
+    #[doc(hidden)]
+    fn address(&self, _key: &[u8], _field: &[u8]) -> Option<u32> {
+        None
+    }
+    /// The value at an address, given the lengths of the field's name and value.
+    #[doc(hidden)]
+    fn value_at(&self, _address: u32, _name_bytes: usize, _value_bytes: usize) -> Option<&[u8]> {
+        None
+    }
+    /// Changes when the values of unchanged keys may have moved.
+    #[doc(hidden)]
+    fn address_epoch(&self) -> u32 {
+        0
+    }
+}
+
+/// The part of a [`Source`] that vectors are read through. By default, no value has an address.
+pub(crate) trait Addresses {
+    fn find(&self, _key: &[u8], _field: &[u8]) -> Option<u32> {
+        None
+    }
+    fn read(&self, _address: u32, _name_bytes: usize, _value_bytes: usize) -> Option<&[u8]> {
+        None
+    }
+    fn epoch(&self) -> u32 {
+        0
+    }
+}
+
+pub(crate) struct NoAddresses;
+
+impl Addresses for NoAddresses {}
+
+impl<S: Source> Addresses for S {
+    fn find(&self, key: &[u8], field: &[u8]) -> Option<u32> {
+        self.address(key, field)
+    }
+
+    fn read(&self, address: u32, name_bytes: usize, value_bytes: usize) -> Option<&[u8]> {
+        self.value_at(address, name_bytes, value_bytes)
+    }
+
+    fn epoch(&self) -> u32 {
+        self.address_epoch()
+    }
 }
 
 /// A hash, read in place.

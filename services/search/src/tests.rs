@@ -345,7 +345,7 @@ fn every_component_type_decodes() {
     ] {
         let definition = format!("FLAT 6 TYPE {element} DIM 2 DISTANCE_METRIC L2");
         let options = vector::VectorOptions::parse(&mut store::Args::new(&words(&definition))).unwrap();
-        assert_eq!(*options.decode(bytes).unwrap(), expected, "{element}");
+        assert_eq!(*options.decode(bytes).unwrap().0, expected, "{element}");
         assert!(options.decode(&bytes[1..]).is_err());
         assert_eq!(options.decode(&vec![0xff; bytes.len()]).is_err(), element.contains("FLOAT"), "{element}");
     }
@@ -439,8 +439,9 @@ fn distances_follow_the_metric() {
     for (metric, expected) in [(Metric::L2, 17.0), (Metric::InnerProduct, -5.0), (Metric::Cosine, 0.4)] {
         let definition = format!("FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC {}", metric.name());
         let options = vector::VectorOptions::parse(&mut store::Args::new(&words(&definition))).unwrap();
-        let [a, b] = [[3.0, 4.0], [2.0, 0.0]].map(|vector| options.decode(&blob(&vector)).unwrap());
-        assert!((metric.distance(&a, &b) - expected).abs() < 1e-6, "{metric:?}");
+        let (bytes, (b, _)) = (&*blob(&[3.0, 4.0]), options.decode(&blob(&[2.0, 0.0])).unwrap());
+        let a = vector::Encoded { bytes, element: options.element, scale: options.decode(bytes).unwrap().1.unwrap() };
+        assert!((a.distance(metric, &b) - expected).abs() < 1e-6, "{metric:?}");
         assert!(options.decode(&blob(&[f32::NAN, 1.0])).is_err());
     }
 }

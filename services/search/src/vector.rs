@@ -2,7 +2,6 @@
 
 use crate::args::{counted, integer, number, refuse};
 use crate::limits::DIMENSIONS_MAX;
-use simsimd::SpatialSimilarity;
 use store::{Args, Error, Result};
 
 /// The largest `EF_RUNTIME`.
@@ -24,18 +23,6 @@ impl Metric {
             Metric::L2 => "L2",
             Metric::InnerProduct => "IP",
         }
-    }
-
-    /// The distance between two results of [`VectorOptions::decode`]. As in Redis, L2 is squared.
-    pub(crate) fn distance(self, a: &[f32], b: &[f32]) -> f32 {
-        let distance = match self {
-            // For unit vectors this is 1 - cos, and it is exactly zero for equal ones.
-            Metric::Cosine => <f32 as SpatialSimilarity>::l2sq(a, b).map(|squared| squared / 2.0),
-            Metric::L2 => <f32 as SpatialSimilarity>::l2sq(a, b),
-            Metric::InnerProduct => <f32 as SpatialSimilarity>::dot(a, b).map(|dot| 1.0 - dot),
-        };
-        // An inner product that overflows in both directions is NaN.
-        (distance.expect("a field's vectors have one length") as f32).min(f32::INFINITY)
     }
 }
 
@@ -60,22 +47,72 @@ impl Element {
     fn bytes(self) -> usize {
         [2, 2, 4, 8, 1, 1][self as usize]
     }
+}
 
-    fn decode(self, bytes: &[u8]) -> Box<[f32]> {
-        fn each<const N: usize>(bytes: &[u8], convert: impl Fn([u8; N]) -> f32) -> Box<[f32]> {
-            bytes.as_chunks().0.iter().copied().map(convert).collect()
+/// Calls a function with the conversion of a little-endian component as its first argument.
+macro_rules! with_conversion {
+    ($element:expr, $function:ident($($argument:expr),*)) => {
+        match $element {
+            Element::Float16 => $function(from_float16, $($argument),*),
+            Element::BFloat16 => $function(|bits| f32::from_bits(u32::from(u16::from_le_bytes(bits)) << 16), $($argument),*),
+            Element::Float32 => $function(f32::from_le_bytes, $($argument),*),
+            Element::Float64 => $function(|bits| f64::from_le_bytes(bits) as f32, $($argument),*),
+            Element::Int8 => $function(|bits| f32::from(i8::from_le_bytes(bits)), $($argument),*),
+            Element::Uint8 => $function(|bits| f32::from(u8::from_le_bytes(bits)), $($argument),*),
         }
-        match self {
-            // simsimd would read infinities and NaN as large numbers.
-            Element::Float16 if bytes.as_chunks().0.iter().any(|[_, high]| high & 0x7c == 0x7c) => each(bytes, |[_, _]| f32::NAN),
-            Element::Float16 => each(bytes, |bits| simsimd::f16(u16::from_le_bytes(bits)).to_f32()),
-            Element::BFloat16 => each(bytes, |[low, high]| f32::from_le_bytes([0, 0, low, high])),
-            Element::Float32 => each(bytes, f32::from_le_bytes),
-            Element::Float64 => each(bytes, |bits| f64::from_le_bytes(bits) as f32),
-            Element::Int8 => each(bytes, |bits| i8::from_le_bytes(bits).into()),
-            Element::Uint8 => each(bytes, |[byte]| byte.into()),
+    };
+}
+
+/// Has no branch, so that it vectorizes. Infinities and NaN become numbers of at least 2^16.
+fn from_float16(bits: [u8; 2]) -> f32 {
+    const EXPONENT_SHIFT: f32 = (1_u128 << 112) as f32;
+    let bits = u32::from(u16::from_le_bytes(bits));
+    f32::from_bits((bits & 0x8000) << 16 | (bits & 0x7fff) << 13) * EXPONENT_SHIFT
+}
+
+/// A vector as it is stored, without alignment. Its components are multiplied by `scale` as they are read.
+#[derive(Clone, Copy)]
+pub(crate) struct Encoded<'a> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) element: Element,
+    pub(crate) scale: f32,
+}
+
+impl Encoded<'_> {
+    pub(crate) fn decode(self) -> Box<[f32]> {
+        fn each<const N: usize>(convert: impl Fn([u8; N]) -> f32, vector: Encoded<'_>) -> Box<[f32]> {
+            vector.bytes.as_chunks().0.iter().map(|bits| convert(*bits) * vector.scale).collect()
+        }
+        with_conversion!(self.element, each(self))
+    }
+
+    /// The distance from a normalized vector. As in Redis, L2 is squared.
+    pub(crate) fn distance(self, metric: Metric, other: &[f32]) -> f32 {
+        let squares = || with_conversion!(self.element, sum(self, other, |a, b| (a - b) * (a - b)));
+        match metric {
+            // For unit vectors this is 1 - cos, and it is exactly zero for equal ones.
+            Metric::Cosine => squares() / 2.0,
+            Metric::L2 => squares(),
+            // An inner product that overflows in both directions is NaN.
+            Metric::InnerProduct => (1.0 - with_conversion!(self.element, sum(self, other, |a, b| a * b))).min(f32::INFINITY),
         }
     }
+}
+
+/// Adds `term` over all pairs of components. Independent lanes let the compiler vectorize, and give the same result on every CPU.
+#[inline(always)]
+fn sum<const N: usize>(convert: impl Fn([u8; N]) -> f32, vector: Encoded<'_>, other: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
+    const LANES: usize = 16;
+    let ((own, own_rest), (other, other_rest)) = (vector.bytes.as_chunks::<N>().0.as_chunks::<LANES>(), other.as_chunks::<LANES>());
+    let mut lanes = [0.0; LANES];
+    for (own, other) in own.iter().zip(other) {
+        for lane in 0..LANES {
+            lanes[lane] += term(convert(own[lane]) * vector.scale, other[lane]);
+        }
+    }
+    let rest: f32 = own_rest.iter().zip(other_rest).map(|(own, other)| term(convert(*own) * vector.scale, *other)).sum();
+    let quarter = |lane: usize| (lanes[lane] + lanes[lane + 4]) + (lanes[lane + 8] + lanes[lane + 12]);
+    [quarter(0), quarter(1), quarter(2), quarter(3)].into_iter().sum::<f32>() + rest
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -130,29 +167,41 @@ impl VectorOptions {
         Ok(VectorOptions { element, component_max: f32::MAX, dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
     }
 
-    /// Decodes and normalizes little-endian components.
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Box<[f32]>> {
-        let expected = self.dimensions * self.element.bytes();
-        if bytes.len() != expected {
-            return Err(Error::syntax(format!("the vector has {} bytes, but DIM {} needs {expected}", bytes.len(), self.dimensions)));
-        }
-        let mut vector = self.element.decode(bytes);
-        self.normalize(&mut vector).map(|()| vector)
+    /// The length of a vector in a hash or a query.
+    pub(crate) fn bytes(&self) -> usize {
+        self.dimensions * self.element.bytes()
     }
 
-    /// Validates the components, and scales them to unit length for the cosine metric.
-    pub(crate) fn normalize(&self, vector: &mut [f32]) -> Result<()> {
+    /// Decodes and normalizes little-endian components. Also returns the result of [`VectorOptions::normalize`].
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<(Box<[f32]>, Option<f32>)> {
+        let (actual, expected) = (bytes.len(), self.bytes());
+        if actual != expected {
+            return Err(Error::syntax(format!("the vector has {actual} bytes, but DIM {} needs {expected}", self.dimensions)));
+        }
+        let mut vector = Encoded { bytes, element: self.element, scale: 1.0 }.decode();
+        if self.element == Element::Float16 && vector.iter().any(|component| component.abs() >= 65_536.0) {
+            vector.fill(f32::NAN);
+        }
+        self.normalize(&mut vector).map(|scale| (vector, scale))
+    }
+
+    /// Validates the components, and scales them to unit length for the cosine metric. Returns the factor, if an `f32` can hold it.
+    pub(crate) fn normalize(&self, vector: &mut [f32]) -> Result<Option<f32>> {
         if !vector.iter().all(|component| component.abs() <= self.component_max) {
             return Err(Error::syntax(format!("a vector component is NaN or exceeds {:e}", self.component_max)));
+        } else if self.metric != Metric::Cosine {
+            return Ok(Some(1.0));
         }
-        if self.metric == Metric::Cosine {
-            let length = vector.iter().map(|component| f64::from(*component).powi(2)).sum::<f64>().sqrt();
-            if length == 0.0 {
-                return Err(Error::syntax("a zero vector has no cosine distance"));
-            }
-            vector.iter_mut().for_each(|component| *component = (f64::from(*component) / length) as f32);
+        let length = vector.iter().map(|component| f64::from(*component).powi(2)).sum::<f64>().sqrt();
+        if length == 0.0 {
+            return Err(Error::syntax("a zero vector has no cosine distance"));
         }
-        Ok(())
+        let scale = Some(length.recip() as f32).filter(|scale| scale.is_normal());
+        match scale {
+            Some(scale) => vector.iter_mut().for_each(|component| *component *= scale),
+            None => vector.iter_mut().for_each(|component| *component = (f64::from(*component) / length) as f32),
+        }
+        Ok(scale)
     }
 
     /// The work units of one distance.

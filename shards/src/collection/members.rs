@@ -142,6 +142,10 @@ impl Members {
         })
     }
 
+    pub(crate) fn is_detached(&self) -> bool {
+        self.store.is_detached()
+    }
+
     /// The seed of the element hash.
     pub(crate) fn seed(&self) -> KeySeed {
         self.seed

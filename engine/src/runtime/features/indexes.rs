@@ -40,6 +40,7 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_available() {
             let commands = self.executor.metrics.commands_total;
             self.run_index_slice(|indexes| indexes.serve_next(commands));
+            self.poll_graphs();
         }
     }
 

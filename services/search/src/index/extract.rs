@@ -5,9 +5,10 @@
 //! | TAG | A list of the values as written |
 //! | TEXT | The [analyzed form](crate::text) |
 //! | NUMERIC, GEO | One or two `f64` per value |
-//! | VECTOR | Empty; the field's index holds the vectors |
+//! | VECTOR | Empty; the field's index refers to the vectors |
 
 use super::documents::{items, push_cell};
+use super::vectors::NewVector;
 use crate::args::{at_most, parse_number, quoted};
 use crate::geo::Point;
 use crate::limits::{DOCUMENT_BYTES_MAX, VECTORS_MAX};
@@ -22,7 +23,7 @@ use store::{Error, Result};
 pub(super) struct Extracted {
     pub(super) partition: u8,
     /// One entry per VECTOR field that is present.
-    pub(super) vectors: Vec<Box<[f32]>>,
+    pub(super) vectors: Vec<NewVector>,
     pub(super) expires_at: u64,
     pub(super) length: u32,
 }
@@ -42,7 +43,7 @@ pub(super) fn read(schema: &Schema, key: &[u8], stored: &Stored<'_, impl Hash>, 
         let start = cells.len();
         push_cell(cells, None);
         charge(&mut bytes, HEADER_BYTES)?;
-        let mut writer = CellWriter { schema, field, cells, bytes: &mut bytes, values: 0, components: Vec::new() };
+        let mut writer = CellWriter { schema, field, cells, bytes: &mut bytes, values: 0, components: Vec::new(), scale: None };
         let written = match stored {
             Stored::Hash(hash) => hash.field(field.identifier.as_bytes()).map_or(Ok(()), |(value, expires_at)| {
                 extracted.expires_at = extracted.expires_at.min(expires_at.unwrap_or(u64::MAX));
@@ -54,12 +55,12 @@ pub(super) fn read(schema: &Schema, key: &[u8], stored: &Stored<'_, impl Hash>, 
         if writer.values == 0 {
             continue;
         }
-        let components = writer.components;
+        let CellWriter { components, scale, .. } = writer;
         let (header, cell) = cells[start..].split_at_mut(HEADER_BYTES);
         header.copy_from_slice(&(cell.len() as u32).to_le_bytes());
         match field.kind {
             Kind::Text if !field.has("NOINDEX") => extracted.length += text::terms(cell).count() as u32,
-            Kind::Vector(_) => extracted.vectors.push(components.into()),
+            Kind::Vector(_) => extracted.vectors.push(NewVector { components, scale }),
             _ => {}
         }
     }
@@ -88,6 +89,7 @@ struct CellWriter<'a> {
     bytes: &'a mut usize,
     values: usize,
     components: Vec<f32>,
+    scale: Option<f32>,
 }
 
 impl CellWriter<'_> {
@@ -112,7 +114,8 @@ impl CellWriter<'_> {
             }
             Kind::Vector(options) => {
                 self.count(0)?;
-                self.components = options.decode(value)?.into();
+                let (components, scale) = options.decode(value)?;
+                (self.components, self.scale) = (components.into(), scale);
             }
         }
         Ok(())
@@ -149,7 +152,7 @@ impl CellWriter<'_> {
             self.components.push(number as f32);
             Ok(())
         })?;
-        options.normalize(self.components.get_mut(end - options.dimensions..end).ok_or_else(invalid)?)
+        options.normalize(self.components.get_mut(end - options.dimensions..end).ok_or_else(invalid)?).map(drop)
     }
 
     /// Counts a value. Each after the first also pays for its header, so that empty ones are limited too.

@@ -2,14 +2,19 @@
 //!
 //! A write only stores its vector and marks it pending. Queries scan pending vectors exactly, and background slices link them.
 //! A deletion frees the vector at once and leaves no tombstone; a node that has lost too many neighbors becomes pending again.
-//! Links to deleted nodes may remain. They are skipped, or act as random edges once the ID is reused, which is safe because
-//! a node's height depends only on its ID.
+//! Links to deleted nodes may remain. They are skipped, or act as random edges once the ID is reused.
+
+mod saved;
+
+pub use saved::GraphCursor;
 
 use super::slots::Slots;
+use super::vectors::{Lookup, NewVector, Storage};
 use super::{DocId, allocation_bytes};
-use crate::vector::{Metric, VectorOptions};
+use crate::vector::{Encoded, Metric, VectorOptions};
 use foldhash::{fast, quality};
 use roaring::RoaringBitmap;
+use saved::Restore;
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BinaryHeap, HashSet};
 use std::hash::BuildHasher;
@@ -23,26 +28,35 @@ const DESCENT_EF: usize = 6;
 const LINKED_COPIES_MAX: usize = 4;
 /// Links always join Euclidean neighbors. By inner product they would all lead to a few long vectors, and strand the others.
 const LINK_METRIC: Metric = Metric::L2;
-const FLOATS_PER_CACHE_LINE: usize = 16;
+const CACHE_LINE_BYTES: usize = 64;
 
 pub(crate) struct Vectors {
     pub(crate) options: VectorOptions,
+    /// The field's name in a hash.
+    field: String,
     nodes: Slots<Node>,
+    len: u64,
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
     /// Copies of a vector beyond [`LINKED_COPIES_MAX`], and documents with several vectors. Queries scan them.
     unlinked: RoaringBitmap,
     node_bytes: usize,
+    /// Nodes linked or removed since the graph was last saved.
+    unsaved: u64,
+    /// Nothing is linked while a saved graph is awaited.
+    restore: Option<Box<Restore>>,
 }
 
 struct Node {
-    /// One vector, or several in a row.
-    vector: Box<[f32]>,
+    vector: Storage,
+    /// Identifies the key and the vector.
+    digest: u64,
     /// Every layer's links, padded with [`NO_LINK`]. Empty while the node is not in the graph.
     links: Box<[DocId]>,
     /// Neighbors that were deleted and not replaced.
-    lost: usize,
+    lost: u16,
+    top_layer: u8,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -65,14 +79,35 @@ impl PartialOrd for Neighbor {
     }
 }
 
+impl Node {
+    fn has_lost_too_many(&self, base: Range<usize>) -> bool {
+        self.lost > 0 && usize::from(self.lost) * 2 >= self.links[base].iter().filter(|link| **link != NO_LINK).count()
+    }
+}
+
 impl Vectors {
-    pub(super) fn new(options: VectorOptions) -> Vectors {
-        let (pending, unlinked) = Default::default();
-        Vectors { options, nodes: Slots::new(), by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX], pending, unlinked, node_bytes: 0 }
+    pub(super) fn new(field: &str, options: VectorOptions) -> Vectors {
+        Vectors {
+            options,
+            field: field.to_owned(),
+            nodes: Slots::new(),
+            len: 0,
+            by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX],
+            pending: RoaringBitmap::new(),
+            unlinked: RoaringBitmap::new(),
+            node_bytes: 0,
+            unsaved: 0,
+            restore: None,
+        }
     }
 
-    pub(crate) fn distance(&self, id: DocId, query: &[f32]) -> Option<f32> {
-        self.nodes.get(id)?.vector.chunks(query.len()).map(|vector| self.options.metric.distance(vector, query)).reduce(f32::min)
+    /// The distance of a document's nearest vector.
+    pub(crate) fn distance(&self, lookup: Lookup<'_>, id: DocId, query: &[f32]) -> Option<f32> {
+        let storage = &self.nodes.get(id)?.vector;
+        debug_assert!(storage.is_consistent(lookup, id, &self.field), "a vector moved without notice");
+        let all = self.vector(lookup, id)?;
+        let each = all.bytes.chunks(if matches!(storage, Storage::Copy(_)) { size_of_val(query) } else { all.bytes.len() });
+        each.map(|bytes| Encoded { bytes, ..all }.distance(self.options.metric, query)).reduce(f32::min)
     }
 
     pub(super) fn pending(&self) -> &RoaringBitmap {
@@ -84,52 +119,62 @@ impl Vectors {
         &self.pending | &self.unlinked
     }
 
-    pub(super) fn replace(&mut self, id: DocId, vector: Option<Box<[f32]>>) {
-        if self.nodes.get(id).map(|node| &node.vector) == vector.as_ref() {
+    pub(super) fn replace(&mut self, lookup: Lookup<'_>, id: DocId, key: &[u8], new: Option<NewVector>) {
+        let Some(new) = new else { return self.remove(id) };
+        let (vector, digest) = Storage::new(lookup, key, &self.field, &new);
+        if let Some(node) = self.nodes.get_mut(id).filter(|node| node.digest == digest) {
+            self.node_bytes = self.node_bytes + vector.bytes() - node.vector.bytes();
+            node.vector = vector;
             return;
         }
         self.remove(id);
-        let Some(vector) = vector else { return };
-        self.node_bytes += self.bytes_of(id, &vector);
+        let top = self.draw_top_layer(id);
+        self.node_bytes += vector.bytes() + self.link_bytes(top);
         if self.options.is_hnsw {
-            if vector.len() == self.options.dimensions { &mut self.pending } else { &mut self.unlinked }.insert(id);
+            if new.components.len() == self.options.dimensions { &mut self.pending } else { &mut self.unlinked }.insert(id);
+            self.len += 1;
         }
-        self.nodes.insert(id, Node { vector, links: Box::default(), lost: 0 });
+        self.restore.iter_mut().for_each(|restore| restore.insert(digest, id));
+        self.nodes.insert(id, Node { vector, digest, links: Box::default(), lost: 0, top_layer: top as u8 });
     }
 
     fn remove(&mut self, id: DocId) {
         let Some(node) = self.nodes.remove(id) else { return };
-        let (top, base) = (self.top_layer(id), self.span(0));
-        self.node_bytes -= self.bytes_of(id, &node.vector);
-        self.by_top_layer[top].remove(id);
+        let (top, base) = (usize::from(node.top_layer), self.span(0));
+        self.node_bytes -= node.vector.bytes() + self.link_bytes(top);
+        self.len -= u64::from(self.options.is_hnsw);
+        self.unsaved += u64::from(self.by_top_layer[top].remove(id));
         self.pending.remove(id);
         self.unlinked.remove(id);
+        self.restore.iter_mut().for_each(|restore| restore.forget(id));
         for (position, &other) in node.links.iter().enumerate() {
             let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };
             neighbor.links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
-            neighbor.lost += 1;
+            neighbor.lost = neighbor.lost.saturating_add(1);
             // Upper-layer links are few and connect the clusters, so every loss there is repaired.
-            if position >= base.end || neighbor.lost * 2 >= neighbor.links[base.clone()].iter().filter(|link| **link != NO_LINK).count() {
+            if position >= base.end || neighbor.has_lost_too_many(base.clone()) {
                 self.pending.insert(other);
+                self.restore.iter_mut().for_each(|restore| restore.forget(other));
             }
         }
     }
 
-    /// Links one pending node. Returns the work units, or `None` if none is pending.
-    pub(super) fn link_next(&mut self) -> Option<usize> {
-        let id = self.pending.min()?;
-        let top = self.top_layer(id);
+    /// Links one pending node. Returns the work units, or `None` if there is nothing to do.
+    pub(super) fn link_next(&mut self, lookup: Lookup<'_>) -> Option<usize> {
+        let id = self.pending.min().filter(|_| self.restore.is_none())?;
+        let top = usize::from(self.nodes.get(id)?.top_layer);
         self.pending.remove(id);
         self.by_top_layer[top].remove(id);
-        let (vector, mut nearest, mut distances) = (self.vector(id), vec![Vec::new(); LAYERS_MAX + 1], 1);
+        self.unsaved += 1;
+        let (vector, mut nearest, mut distances) = (self.decoded(lookup, id), vec![Vec::new(); LAYERS_MAX + 1], 1);
         for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
             let ef = if layer > top { DESCENT_EF } else { self.options.ef_construction.max(self.options.m) };
             let mut beam = Beam { metric: LINK_METRIC, ..Beam::new(self, &nearest[layer + 1], layer, ef, f32::NEG_INFINITY) };
-            while beam.step(self, vector, |other| other != id) {}
+            while beam.step(self, lookup, &vector, |other| other != id) {}
             distances += beam.visited();
             nearest[layer] = beam.found.into_vec();
         }
-        let copies = nearest[0].iter().filter(|other| self.vector(other.id) == vector).count();
+        let copies = nearest[0].iter().filter(|other| other.distance == 0.0).count();
         let links = vec![NO_LINK; self.span(top).end].into();
         let node = self.nodes.get_mut(id)?;
         node.lost = 0;
@@ -140,24 +185,24 @@ impl Vectors {
             if node.links.is_empty() {
                 node.links = links;
             }
-            nearest.into_iter().zip(0..=top).for_each(|(nearest, layer)| self.connect(id, layer, nearest));
+            nearest.into_iter().zip(0..=top).for_each(|(nearest, layer)| self.connect(lookup, id, layer, nearest));
             self.by_top_layer[top].insert(id);
         }
         Some(2 * distances * self.options.cost())
     }
 
     /// Links a node and its chosen neighbors in both directions.
-    fn connect(&mut self, id: DocId, layer: usize, mut nearest: Vec<Neighbor>) {
+    fn connect(&mut self, lookup: Lookup<'_>, id: DocId, layer: usize, mut nearest: Vec<Neighbor>) {
         let capacity = self.span(layer).len();
         // A node that is linked again may have long links, which a search would not find.
-        nearest.extend(self.measure(id, self.links(id, layer)));
-        let chosen = self.select(nearest, capacity);
+        nearest.extend(self.measure(lookup, id, self.links(id, layer).filter(|link| *link != id && self.is_in(layer, *link))));
+        let chosen = self.select(lookup, nearest, capacity);
         self.set_links(id, layer, &chosen);
         for other in chosen {
-            let mut links: Vec<DocId> = self.links(other, layer).filter(|link| *link != id && self.linked(*link).is_some()).collect();
+            let mut links: Vec<DocId> = self.links(other, layer).filter(|link| *link != id && self.is_in(layer, *link)).collect();
             links.push(id);
             if links.len() > capacity {
-                links = self.select(self.measure(other, links.into_iter()), capacity);
+                links = self.select(lookup, self.measure(lookup, other, links.into_iter()), capacity);
             }
             self.set_links(other, layer, &links);
             if let Some(node) = self.nodes.get_mut(other) {
@@ -166,32 +211,34 @@ impl Vectors {
         }
     }
 
-    /// The linked nodes among `ids`, with their distances from `base`.
-    fn measure(&self, base: DocId, ids: impl Iterator<Item = DocId>) -> Vec<Neighbor> {
-        let base = self.vector(base);
-        ids.filter_map(|id| Some(Neighbor { distance: LINK_METRIC.distance(&self.linked(id)?.vector, base), id })).collect()
+    /// The distances of `ids` from `base`.
+    fn measure(&self, lookup: Lookup<'_>, base: DocId, ids: impl Iterator<Item = DocId>) -> Vec<Neighbor> {
+        let base = self.decoded(lookup, base);
+        ids.filter_map(|id| Some(Neighbor { distance: self.vector(lookup, id)?.distance(LINK_METRIC, &base), id })).collect()
     }
 
     /// The paper's heuristic: nearest first, skipping a candidate that is closer to a chosen one than to the base.
-    fn select(&self, mut candidates: Vec<Neighbor>, capacity: usize) -> Vec<DocId> {
+    fn select(&self, lookup: Lookup<'_>, mut candidates: Vec<Neighbor>, capacity: usize) -> Vec<DocId> {
         candidates.sort_unstable();
         candidates.dedup();
-        let mut chosen = Vec::with_capacity(capacity);
+        let mut chosen: Vec<(DocId, Box<[f32]>)> = Vec::with_capacity(capacity);
         for Neighbor { distance, id } in candidates {
-            let vector = self.vector(id);
-            if chosen.len() < capacity && chosen.iter().all(|other| LINK_METRIC.distance(self.vector(*other), vector) >= distance) {
-                chosen.push(id);
+            if chosen.len() < capacity
+                && let Some(vector) = self.vector(lookup, id)
+                && chosen.iter().all(|(_, other)| vector.distance(LINK_METRIC, other) >= distance)
+            {
+                chosen.push((id, vector.decode()));
             }
         }
-        chosen
+        chosen.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within `radius`.
-    pub(crate) fn search(&self, query: &[f32], ef: usize, radius: f32) -> Beam {
+    pub(crate) fn search(&self, lookup: Lookup<'_>, query: &[f32], ef: usize, radius: f32) -> Beam {
         let mut nearest = Vec::new();
         for layer in (1..=self.entry().map_or(0, |(highest, _)| highest)).rev() {
             let mut beam = Beam::new(self, &nearest, layer, DESCENT_EF, f32::NEG_INFINITY);
-            while beam.step(self, query, |_| true) {}
+            while beam.step(self, lookup, query, |_| true) {}
             nearest = beam.found.into_vec();
         }
         Beam::new(self, &nearest, 0, ef, radius)
@@ -203,7 +250,7 @@ impl Vectors {
     }
 
     /// Each layer has one in `m` nodes of the layer below.
-    fn top_layer(&self, id: DocId) -> usize {
+    fn draw_top_layer(&self, id: DocId) -> usize {
         let draw = quality::FixedState::default().hash_one(id).max(1);
         ((u64::MAX / draw).ilog(self.options.m as u64) as usize).min(LAYERS_MAX - 1)
     }
@@ -214,12 +261,18 @@ impl Vectors {
         start * self.options.m..(layer + 2) * self.options.m
     }
 
-    fn linked(&self, id: DocId) -> Option<&Node> {
-        self.nodes.get(id).filter(|node| !node.links.is_empty())
+    /// Whether a node is linked and reaches up to `layer`.
+    fn is_in(&self, layer: usize, id: DocId) -> bool {
+        self.nodes.get(id).is_some_and(|node| node.links.len() >= self.span(layer).end)
     }
 
-    fn vector(&self, id: DocId) -> &[f32] {
-        &self.nodes.get(id).expect("the node exists").vector
+    #[inline]
+    fn vector<'a>(&'a self, lookup: Lookup<'a>, id: DocId) -> Option<Encoded<'a>> {
+        self.nodes.get(id)?.vector.read(lookup, id, &self.field, &self.options)
+    }
+
+    fn decoded(&self, lookup: Lookup<'_>, id: DocId) -> Box<[f32]> {
+        self.vector(lookup, id).map(Encoded::decode).unwrap_or_default()
     }
 
     fn links(&self, id: DocId, layer: usize) -> impl Iterator<Item = DocId> {
@@ -235,9 +288,8 @@ impl Vectors {
     }
 
     /// Links are charged from the start, so that background linking cannot exceed the memory limit.
-    fn bytes_of(&self, id: DocId, vector: &[f32]) -> usize {
-        let links = if self.options.is_hnsw { self.span(self.top_layer(id)).end } else { 0 };
-        allocation_bytes(size_of_val(vector)) + allocation_bytes(links * size_of::<DocId>())
+    fn link_bytes(&self, top_layer: usize) -> usize {
+        if self.options.is_hnsw { allocation_bytes(self.span(top_layer).end * size_of::<DocId>()) } else { 0 }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -271,13 +323,15 @@ impl Beam {
     }
 
     /// Measures one node's neighbors. Those that `accept` rejects are traversed but not returned. Returns false at the end.
-    pub(crate) fn step(&mut self, graph: &Vectors, query: &[f32], mut accept: impl FnMut(DocId) -> bool) -> bool {
-        self.next.retain(|id| self.visited.insert(*id) && graph.linked(*id).is_some());
+    pub(crate) fn step(&mut self, graph: &Vectors, lookup: Lookup<'_>, query: &[f32], mut accept: impl FnMut(DocId) -> bool) -> bool {
+        let fresh = self.next.drain(..).filter(|id| self.visited.insert(*id) && graph.is_in(self.layer, *id));
+        let mut vectors = Vec::with_capacity(graph.span(0).len());
+        vectors.extend(fresh.filter_map(|id| Some((id, graph.vector(lookup, id)?))));
         // Reading the start of every vector first lets their cache misses overlap.
-        let heads = self.next.iter().flat_map(|id| graph.vector(*id).iter().step_by(FLOATS_PER_CACHE_LINE).take(4));
-        std::hint::black_box(heads.fold(0, |bits, component| bits ^ component.to_bits()));
-        while let Some(id) = self.next.pop() {
-            let neighbor = Neighbor { distance: self.metric.distance(graph.vector(id), query), id };
+        let heads = vectors.iter().flat_map(|(_, vector)| vector.bytes.iter().step_by(CACHE_LINE_BYTES).take(4));
+        std::hint::black_box(heads.fold(0, |bits, byte| bits ^ byte));
+        for (id, vector) in vectors {
+            let neighbor = Neighbor { distance: vector.distance(self.metric, query), id };
             if !self.is_promising(neighbor) {
                 continue;
             }

@@ -9,12 +9,13 @@ pub(crate) mod hnsw;
 mod retries;
 mod slots;
 pub(crate) mod terms;
+pub(crate) mod vectors;
 
 use crate::geo::Point;
 use crate::info::Stats;
 use crate::limits::{NAME_BYTES_MAX, SLICE_UNITS, UNIT_BYTES};
 use crate::schema::Kind;
-use crate::source::{self, Stored};
+use crate::source::{self, Addresses, NoAddresses, Stored};
 use crate::text::language::Language;
 use crate::{Execution, Hash, KeyFilter, Partial, Partitions, Schema, Source};
 use documents::{Documents, cells};
@@ -25,6 +26,7 @@ use roaring::RoaringBitmap;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use terms::Terms;
+use vectors::{Lookup, NewVector};
 
 pub(crate) type DocId = u32;
 
@@ -55,10 +57,30 @@ pub struct Index {
     scratch: Vec<u8>,
 }
 
+/// An index with the source of its vectors, as a query slice sees it.
+pub(crate) struct View<'a> {
+    index: &'a Index,
+    pub(crate) lookup: Lookup<'a>,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn new(index: &'a Index, source: &'a dyn Addresses) -> View<'a> {
+        View { index, lookup: Lookup::new(&index.documents, source) }
+    }
+}
+
+impl std::ops::Deref for View<'_> {
+    type Target = Index;
+
+    fn deref(&self) -> &Index {
+        self.index
+    }
+}
+
 enum FieldIndex {
     Terms(Terms),
     Numbers(Ordered),
-    Vectors(Vectors),
+    Vectors(Box<Vectors>),
 }
 
 impl Index {
@@ -68,7 +90,7 @@ impl Index {
             Kind::Text if !field.has("NOSTEM") => FieldIndex::Terms(Terms::new(schema.language)),
             Kind::Text | Kind::Tag(_) => FieldIndex::Terms(Terms::new(Language::NONE)),
             Kind::Numeric | Kind::Geo => FieldIndex::Numbers(Ordered::new()),
-            Kind::Vector(options) => FieldIndex::Vectors(Vectors::new(options)),
+            Kind::Vector(options) => FieldIndex::Vectors(Box::new(Vectors::new(&field.identifier, options))),
         });
         Index {
             fields: fields.collect(),
@@ -111,13 +133,14 @@ impl Index {
         });
         self.retries.set(key, retry_at);
         if let Some(Extracted { partition, vectors, expires_at, length }) = read {
-            units += (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&**vector)).sum::<usize>()) / UNIT_BYTES;
+            units +=
+                (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&*vector.components)).sum::<usize>()) / UNIT_BYTES;
             let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
-            self.reindex(id, &cells, vectors, expires_at);
+            self.reindex(source, id, &cells, vectors, expires_at);
             self.documents.update(id, &cells, expires_at, length);
             running.iter_mut().for_each(|query| query.note_change(id, known.is_none()));
         } else if let Some(id) = known {
-            self.reindex(id, &[], Vec::new(), u64::MAX);
+            self.reindex(source, id, &[], Vec::new(), u64::MAX);
             self.documents.remove(id);
         }
         cells.clear();
@@ -127,13 +150,14 @@ impl Index {
     }
 
     /// Applies the difference between a document's stored cells and `new` to the search structures.
-    fn reindex(&mut self, id: DocId, new: &[u8], vectors: Vec<Box<[f32]>>, expires_at: u64) {
+    fn reindex(&mut self, source: &dyn Addresses, id: DocId, new: &[u8], vectors: Vec<NewVector>, expires_at: u64) {
         let (document, mut vectors) = (&self.documents[id], vectors.into_iter());
+        let (lookup, key) = (Lookup::new(&self.documents, source), cells(new).next().flatten().unwrap_or_default());
         let changes = cells(document.encoded()).zip(cells(new)).skip(1);
         for ((index, field), (old, new)) in self.fields.iter_mut().zip(&self.schema.fields).zip(changes) {
             let both = [old, new].map(Option::unwrap_or_default);
             match index {
-                FieldIndex::Vectors(index) => index.replace(id, new.and_then(|_| vectors.next())),
+                FieldIndex::Vectors(index) => index.replace(lookup, id, key, new.and_then(|_| vectors.next())),
                 _ if old == new || field.has("NOINDEX") => {}
                 FieldIndex::Terms(terms) => {
                     each_term(field.kind, both[0], |term| terms.remove(id, term));
@@ -188,11 +212,21 @@ impl Index {
 
     /// Adds a slice of pending vectors to their graphs.
     pub fn link_vectors(&mut self) {
-        let mut units = 0;
+        self.link_through(&NoAddresses);
+    }
+
+    /// Like [`Index::link_vectors`], for a source with addresses. [`Index::catch_up`] must have returned true for it.
+    #[doc(hidden)]
+    pub fn link_vectors_of(&mut self, source: &impl Source) {
+        self.link_through(source);
+    }
+
+    fn link_through(&mut self, source: &dyn Addresses) {
+        let (mut units, lookup) = (0, Lookup::new(&self.documents, source));
         for field in &mut self.fields {
             while let FieldIndex::Vectors(vectors) = field
                 && units < SLICE_UNITS
-                && let Some(spent) = vectors.link_next()
+                && let Some(spent) = vectors.link_next(lookup)
             {
                 units += spent;
             }

@@ -6,9 +6,9 @@ use super::filter::{Filter, VectorQuery};
 use super::parser::Query;
 use super::word::{Spelling, Word};
 use crate::Index;
-use crate::index::DocId;
 use crate::index::hnsw::Beam;
 use crate::index::terms::Posting;
+use crate::index::{DocId, View};
 use crate::limits::{SLICE_UNITS, UNIT_BYTES};
 use roaring::RoaringBitmap;
 use std::ops::RangeInclusive;
@@ -178,7 +178,7 @@ impl Candidates {
     }
 
     /// Collects until `units` reaches a slice. `accept` tests a document for a KNN query, and adds its own cost.
-    pub(super) fn collect(&mut self, index: &Index, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
+    pub(super) fn collect(&mut self, index: &View<'_>, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
         while *units < SLICE_UNITS
             && let Some(scan) = self.scans.pop()
         {
@@ -221,15 +221,15 @@ impl Candidates {
         1 + posting.len().min(512)
     }
 
-    fn search_graph(&mut self, index: &Index, mut scan: Box<GraphScan>, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
+    fn search_graph(&mut self, index: &View<'_>, mut scan: Box<GraphScan>, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
         let GraphScan { query, ef, radius, beam, fallback } = &mut *scan;
         let graph = index.vectors(query.field);
         let beam = beam.get_or_insert_with(|| {
             self.ids |= graph.outside_graph();
-            graph.search(&query.vector, *ef, radius.unwrap_or(f32::NEG_INFINITY))
+            graph.search(index.lookup, &query.vector, *ef, radius.unwrap_or(f32::NEG_INFINITY))
         });
         let visited = beam.visited();
-        let has_more = beam.step(graph, &query.vector, |id| radius.is_some() || accept(id, units));
+        let has_more = beam.step(graph, index.lookup, &query.vector, |id| radius.is_some() || accept(id, units));
         *units += 1 + (beam.visited() - visited) * graph.options.cost();
         if has_more && beam.visited() < fallback.len.min(VISITS_MAX) {
             self.scans.push(Scan::Graph(scan));

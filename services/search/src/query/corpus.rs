@@ -5,7 +5,7 @@
 use super::candidates::Candidates;
 use super::score::Corpus;
 use super::word::Word;
-use crate::index::DocId;
+use crate::index::{DocId, View};
 use crate::limits::SLICE_UNITS;
 use crate::{Index, Partitions};
 use roaring::RoaringBitmap;
@@ -42,7 +42,7 @@ impl CorpusCount {
     }
 
     /// Does one slice, and returns whether it was the last.
-    pub(super) fn step(&mut self, index: &Index, words: &[Arc<Word>], is_visible: impl Fn(DocId) -> bool) -> bool {
+    pub(super) fn step(&mut self, index: &View<'_>, words: &[Arc<Word>], is_visible: impl Fn(DocId) -> bool) -> bool {
         let mut units = 0;
         if let Some(visible) = &mut self.visible {
             for id in self.untested.iter().take(SLICE_UNITS / 2) {

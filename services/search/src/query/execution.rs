@@ -11,7 +11,7 @@ use super::group::Accumulator;
 use super::plan::{Collector, Input};
 use super::reader::Reader;
 use super::row::Row;
-use crate::index::DocId;
+use crate::index::{DocId, View};
 use crate::limits::SLICE_UNITS;
 use crate::{Index, Partial, Partitions, Plan, Source, Verb};
 use roaring::RoaringBitmap;
@@ -86,6 +86,7 @@ impl<T> Execution<T> {
     /// Does one slice, and returns whether it was the last. [`Index::catch_up`] must have returned true for the same `source`.
     pub fn step(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
         let Execution { plan, readable, candidates, counting, result, .. } = self;
+        let index = &View::new(index, source);
         let (filter, partitions) = (&plan.query.filter, result.partitions);
         let knn_field = plan.query.knn.as_ref().map(|(_, center)| center.field);
         let is_visible = |id: DocId| {

@@ -4,7 +4,7 @@ use super::word::{Proximity, Word};
 use crate::Index;
 use crate::geo::{Circle, Point};
 use crate::index::documents::numbers;
-use crate::index::{DocId, ordinal};
+use crate::index::{DocId, View, ordinal};
 use memchr::memmem::Finder;
 use roaring::RoaringBitmap;
 use std::collections::BTreeSet;
@@ -48,8 +48,8 @@ pub(crate) struct VectorQuery {
 }
 
 impl VectorQuery {
-    pub(crate) fn distance(&self, index: &Index, id: DocId) -> Option<f32> {
-        index.vectors(self.field).distance(id, &self.vector)
+    pub(crate) fn distance(&self, index: &View<'_>, id: DocId) -> Option<f32> {
+        index.vectors(self.field).distance(index.lookup, id, &self.vector)
     }
 }
 
@@ -67,7 +67,7 @@ impl Filter {
     }
 
     /// The matching documents among `ids`, which must all exist.
-    pub(crate) fn select(&self, index: &Index, ids: &RoaringBitmap) -> RoaringBitmap {
+    pub(crate) fn select(&self, index: &View<'_>, ids: &RoaringBitmap) -> RoaringBitmap {
         let by_id = |matches: &dyn Fn(DocId) -> bool| ids.iter().filter(|id| matches(*id)).collect();
         let by_value = |field: &usize, matches: &dyn Fn(&[u8]) -> bool| by_id(&|id| index.documents[id].value(*field).is_some_and(matches));
         match self {

@@ -387,7 +387,7 @@ impl Parser<'_, '_> {
         let Kind::Vector(options) = self.schema.fields[field].kind else { unreachable!("the caller checked the type") };
         self.count(1, true)?;
         self.lexer.expect("$")?;
-        let vector = options.decode(&self.lexer.parameter(DELIMITERS)?)?;
+        let (vector, _) = options.decode(&self.lexer.parameter(DELIMITERS)?)?;
         let mut query =
             VectorQuery { field, vector, ef: options.ef_runtime, epsilon: options.epsilon as f32, is_exact: !options.is_hnsw, alias };
         while !self.lexer.eat("]") {

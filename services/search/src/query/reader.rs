@@ -4,14 +4,14 @@ use super::partial::{check_size, push_sort_key};
 use super::plan::{Collector, Input, Order};
 use super::row::{Budget, Cell, Row, Value};
 use super::score::Scores;
-use crate::index::DocId;
 use crate::index::documents::{items, numbers};
 use crate::index::extract::each_term;
+use crate::index::{DocId, View};
 use crate::limits::{SLICE_UNITS, UNIT_BYTES};
 use crate::schema::Kind;
 use crate::source::{self, Stored};
 use crate::text::fold_case;
-use crate::{Hash, Index, Partial, Plan, Source};
+use crate::{Hash, Partial, Plan, Source};
 use roaring::RoaringBitmap;
 use std::cell::LazyCell;
 use store::Result;
@@ -23,7 +23,7 @@ const PROCESSING_FACTOR: usize = 16;
 
 pub(super) struct Reader<'a, S> {
     pub(super) plan: &'a Plan,
-    pub(super) index: &'a Index,
+    pub(super) index: &'a View<'a>,
     pub(super) source: &'a S,
     pub(super) scores: Scores,
 }

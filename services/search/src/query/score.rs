@@ -4,7 +4,7 @@ use super::filter::Filter;
 use super::word::{Word, cell};
 use crate::Index;
 use crate::args::refuse;
-use crate::index::DocId;
+use crate::index::{DocId, View};
 use crate::schema::Kind;
 use crate::text;
 use roaring::RoaringBitmap;
@@ -87,7 +87,7 @@ impl Scores {
 
 impl Scoring {
     /// Scores documents that match `filter`.
-    pub(super) fn score(&self, index: &Index, filter: &Filter, matches: &RoaringBitmap) -> Scores {
+    pub(super) fn score(&self, index: &View<'_>, filter: &Filter, matches: &RoaringBitmap) -> Scores {
         let mut scores = Scores(matches.iter().map(|id| (id, 0.0)).collect());
         if self.scorer != Scorer::DocScore {
             self.add_clause(index, filter, matches, 1.0, &mut scores);
@@ -106,7 +106,7 @@ impl Scoring {
     }
 
     /// Adds the words of a clause that all of `ids` match.
-    fn add_clause(&self, index: &Index, filter: &Filter, ids: &RoaringBitmap, weight: f64, scores: &mut Scores) {
+    fn add_clause(&self, index: &View<'_>, filter: &Filter, ids: &RoaringBitmap, weight: f64, scores: &mut Scores) {
         let mut add_if_matched = |part: &Filter| self.add_clause(index, part, &part.select(index, ids), weight, scores);
         match filter {
             _ if ids.is_empty() => {}

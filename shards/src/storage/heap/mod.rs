@@ -205,6 +205,15 @@ impl Heap {
         unsafe { std::slice::from_raw_parts(start, len) }
     }
 
+    /// Like [`Heap::bytes`], for a handle that may no longer be valid. The result is then `None` or unrelated bytes.
+    #[inline]
+    pub(crate) fn bytes_if_allocated(&self, handle: Handle) -> Option<&[u8]> {
+        let (page, stride) = (self.pages.get(handle.page())?, *self.strides.get(handle.page())?);
+        // A freed descriptor has no capacity.
+        (stride != 0 && (handle.slot() as u16) < page.fresh && handle.is_large() == (page.class == CLASS_DESCRIPTOR))
+            .then(|| self.bytes(handle))
+    }
+
     /// Like [`Heap::bytes`], for writing.
     #[inline(always)]
     pub(crate) fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
