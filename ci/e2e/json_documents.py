@@ -9,6 +9,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from conformance.forbidding import ready
 from durable.witness import wait_loaded
+from e2e.coordination import connect
 from e2e.released import http_get, serve
 from e2e.system_records import COREWHEEL, run, tool, wait_until
 from judge import resp
@@ -156,8 +157,30 @@ def memory_limits(root: Path) -> None:
         assert 0 < call(neighbor, "DBSIZE") < 60 and int(resp.info(neighbor, "stats")["evicted_keys"]) > 0
 
 
+def amplified_writes(root: Path) -> None:
+    """Copies for many matches are limited for a whole command, also where one match is inside another."""
+    with serve(root, 2) as server, connect(server) as client:
+        call(client, "JSON.SET", "nested", "$", '{"a":' * 100 + json.dumps("x" * 1_000_000) + "}" * 100)
+        keys = [f"{{a}}{number}" for number in range(3)]
+        for key in keys:
+            call(client, "JSON.SET", key, "$", json.dumps([0] * 5000))
+        writes = [part for key in keys for part in (key, "$[*]", json.dumps("x" * 5000))]
+        for command in (["JSON.SET", "nested", "$..a", json.dumps("y" * 1_000_000)], ["JSON.MSET", *writes]):
+            assert "4,000,000 steps" in client.call(*command)
+
+
+def defragmentation(root: Path) -> None:
+    with serve(root, 2) as server, connect(server) as client:
+        fill(client)
+        before = contents(server)
+        call(client, "MEMORY", "PURGE")
+        wait_until(lambda: int(resp.info(client, "stats")["active_defrag_hits"]) > 500)
+        assert contents(server) == before
+
+
 def main() -> None:
-    for case in (crash_and_backup, export_import_and_psync, failover_and_moves, access_events_and_http, memory_limits):
+    cases = [crash_and_backup, export_import_and_psync, failover_and_moves, access_events_and_http, memory_limits]
+    for case in [*cases, amplified_writes, defragmentation]:
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__, flush=True)

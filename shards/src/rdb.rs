@@ -275,11 +275,14 @@ fn decode_module(mut encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let value_type = type_of_module(id)?;
     let data = encoded.strip_prefix(&[MODULE_OPCODE_STRING as u8])?.strip_suffix(&[MODULE_OPCODE_END as u8])?;
     let data = decode_text(data).ok()?.into_owned();
-    Some((value_type, with_type!(value_type, T => T::decode_rdb_module(data))?))
+    Some((value_type, with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, data))?))
 }
 
+/// A module ID ends with the version of its encoding.
+pub(crate) const MODULE_VERSIONS: u64 = 1 << 10;
+
 fn type_of_module(id: u64) -> Option<Type> {
-    Type::ALL.iter().copied().find(|value_type| with_type!(value_type, T => T::RDB_MODULE) == Some(id))
+    Type::ALL.iter().copied().find(|value_type| with_type!(value_type, T => T::RDB_MODULE).is_some_and(|own| own ^ id < MODULE_VERSIONS))
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {

@@ -8,7 +8,7 @@ use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
 use super::structure::{
     Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata, skip_module_data, skip_value,
 };
-use super::{TYPE_MODULE, TYPE_STRING, type_of_module};
+use super::{MODULE_VERSIONS, TYPE_MODULE, TYPE_STRING, type_of_module};
 use crate::value::{ValueType, with_type};
 use std::io::BufRead;
 
@@ -300,10 +300,11 @@ impl<R: BufRead> Reader<R> {
 
     /// Skips a module value, but keeps the `DUMP` payload of an extension type.
     fn module_value(&mut self, key_fits: bool) -> Result<(), ReadError> {
-        let value_type = type_of_module(self.source.length()?).filter(|_| key_fits);
+        let id = self.source.length()?;
+        let value_type = type_of_module(id).filter(|_| key_fits);
         if read_module_data(&mut self.source, value_type.map(|_| &mut self.text))?
             && let Some(value_type) = value_type
-            && let Some(packed) = with_type!(value_type, T => T::decode_rdb_module(std::mem::take(&mut self.text)))
+            && let Some(packed) = with_type!(value_type, T => T::decode_rdb_module(id % MODULE_VERSIONS, std::mem::take(&mut self.text)))
         {
             super::encode(value_type, &packed, &mut self.packed);
         }

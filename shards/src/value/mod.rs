@@ -177,8 +177,8 @@ pub(crate) trait ValueType {
     }
 
     /// Converts the untrusted data of [`ValueType::RDB_MODULE`] to the packed form. The inverse of [`ValueType::encode_rdb`].
-    fn decode_rdb_module(data: Vec<u8>) -> Option<Vec<u8>> {
-        Self::is_valid(&data).then_some(data)
+    fn decode_rdb_module(version: u64, data: Vec<u8>) -> Option<Vec<u8>> {
+        (Some(version) == Self::RDB_MODULE.map(|id| id % rdb::MODULE_VERSIONS) && Self::is_valid(&data)).then_some(data)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::wire::Reply;
 type Outcome = Result<(), Error>;
 
 const NO_KEY: Error = Error::new("ERR could not perform this operation on a key that doesn't exist");
+const NO_PATH: Error = Error::new("ERR Path does not exist");
 const SYNTAX: Error = Error::new(errors::SYNTAX);
 
 /// Runs a handler, and replies with its error if it fails.
@@ -63,15 +64,19 @@ fn clamp_index(index: i64, len: usize, max: usize) -> usize {
     (if index < 0 { index + len as i64 } else { index }).clamp(0, max as i64) as usize
 }
 
-/// The error for a legacy path without a match. It shows the path as a JSONPath, as Redis does.
-fn no_such_path(path: &[u8]) -> Error {
-    let prefix = if matches!(path, [b'.' | b'[', ..]) { "$" } else { "$." };
-    format!("ERR Path '{prefix}{}' does not exist", String::from_utf8_lossy(path)).into()
+/// The error for a legacy path without a match of the right type. The wording is that of Redis.
+fn no_path_of(kind: Kind) -> Error {
+    Error::new(match kind {
+        Kind::Bool => "ERR Path does not exist or not a bool",
+        Kind::Number => "ERR Path does not exist or does not contains a number",
+        Kind::String => "ERR Path does not exist or not a string",
+        Kind::Array => "ERR Path does not exist or not an array",
+        Kind::Object | Kind::Null => "ERR Path does not exist or not an object",
+    })
 }
 
-/// The error for a legacy path whose match has the wrong type.
-fn wrong_type(expected: Kind, found: Value<'_>) -> Error {
-    format!("WRONGTYPE wrong type of path value - expected {} but found {}", kind_name(expected), type_name(found)).into()
+fn wrong_type(expected: Kind) -> Error {
+    format!("WRONGTYPE wrong type of path value - expected {}", kind_name(expected)).into()
 }
 
 fn type_name(value: Value<'_>) -> &'static str {

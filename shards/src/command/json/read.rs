@@ -1,7 +1,7 @@
 //! The JSON commands that only read.
 
 use super::{
-    NO_KEY, Outcome, SYNTAX, clamp_index, integer_at, no_such_path, path_at, reply_count, reply_number, reply_results, type_name,
+    NO_KEY, NO_PATH, Outcome, SYNTAX, clamp_index, integer_at, no_path_of, path_at, reply_count, reply_number, reply_results, type_name,
     wrong_type,
 };
 use crate::collection::WrongKind;
@@ -86,7 +86,7 @@ fn get_any(root: Value<'_>, bytes_max: usize, call: &mut Call<'_, '_>) -> Outcom
     for (text, path) in paths.iter().filter(|(text, _)| paths.len() == 1 || seen.insert(*text)) {
         let matches = path.select(root, &mut budget)?;
         if is_legacy && matches.is_empty() {
-            return Err(no_such_path(text));
+            return Err(NO_PATH);
         }
         selections.push((*text, matches));
     }
@@ -141,10 +141,16 @@ fn select<'s>(root: Value<'s>, path: &Path, budget: &mut Budget) -> Result<Vec<V
 
 /// The matches of the path in argument 2, with `None` for those of another type. A legacy path whose match has another type is an error,
 /// and so is a JSONPath with a missing key.
-fn select_kind<'s>(shard: &'s mut Shard, call: &Call<'_, '_>, path: &Path, kind: Kind) -> Result<Option<Vec<Option<Value<'s>>>>, Error> {
+fn select_kind<'s>(
+    shard: &'s mut Shard,
+    call: &Call<'_, '_>,
+    path: &Path,
+    kind: Kind,
+    mismatch: fn(Kind) -> Error,
+) -> Result<Option<Vec<Option<Value<'s>>>>, Error> {
     let Some(root) = read(shard, call)? else { return if path.is_legacy() { Ok(None) } else { Err(NO_KEY) } };
     match &select(root, path, &mut Budget::default())?[..] {
-        [value] if path.is_legacy() && value.kind() != kind => Err(wrong_type(kind, *value)),
+        [value] if path.is_legacy() && value.kind() != kind => Err(mismatch(kind)),
         matches => Ok(Some(matches.iter().map(|value| (value.kind() == kind).then_some(*value)).collect())),
     }
 }
@@ -152,9 +158,9 @@ fn select_kind<'s>(shard: &'s mut Shard, call: &Call<'_, '_>, path: &Path, kind:
 /// `JSON.STRLEN`, `JSON.ARRLEN` and `JSON.OBJLEN`, with the arguments `key [path]`.
 pub(in crate::command) fn len(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) -> Outcome {
     let path = path_at(call, 2, 3)?;
-    let matches = select_kind(shard, call, &path, kind)?;
+    let matches = select_kind(shard, call, &path, kind, if kind == Kind::Array { no_path_of } else { wrong_type })?;
     if path.is_legacy() && kind != Kind::Object && matches.as_ref().is_some_and(Vec::is_empty) {
-        return Err(no_such_path(call.args.get(2)));
+        return Err(NO_PATH);
     }
     let write = |reply: &mut Reply<'_>, value: Value<'_>| reply_count(reply, value.as_string().map_or_else(|| value.count(), <[u8]>::len));
     reply_results(&mut call.reply, &path, matches.unwrap_or_default(), write);
@@ -164,7 +170,7 @@ pub(in crate::command) fn len(shard: &mut Shard, call: &mut Call<'_, '_>, kind: 
 /// `JSON.OBJKEYS key [path]`
 pub(in crate::command) fn objkeys(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let (path, limit) = (path_at(call, 2, 3)?, ReplyLimit::new(shard, call.db, &call.reply));
-    let matches = select_kind(shard, call, &path, Kind::Object)?.unwrap_or_default();
+    let matches = select_kind(shard, call, &path, Kind::Object, no_path_of)?.unwrap_or_default();
     reply_limited(&mut call.reply, limit, &path, matches, |reply, object| {
         reply.array(object.count());
         object.members().for_each(|(name, _)| reply.bulk(name));
@@ -188,9 +194,9 @@ fn reply_limited(
 pub(in crate::command) fn arrindex(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let (path, wanted) = (path_at(call, 2, 6)?, Document::parse(call.args.get(3))?);
     let (start, stop) = (integer_at(call, 4, 0)?, integer_at(call, 5, 0)?);
-    let arrays = select_kind(shard, call, &path, Kind::Array)?.ok_or(NO_KEY)?;
+    let arrays = select_kind(shard, call, &path, Kind::Array, wrong_type)?.ok_or(NO_KEY)?;
     if path.is_legacy() && arrays.is_empty() {
-        return Err(no_such_path(call.args.get(2)));
+        return Err(NO_PATH);
     }
     let mut budget = Budget::default();
     let mut search = |array: Value<'_>| {
@@ -229,7 +235,7 @@ pub(in crate::command) fn type_of(shard: &mut Shard, call: &mut Call<'_, '_>) ->
 pub(in crate::command) fn resp(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let (path, limit) = (path_at(call, 2, 3)?, ReplyLimit::new(shard, call.db, &call.reply));
     match read(shard, call)?.map(|root| select(root, &path, &mut Budget::default())).transpose()? {
-        Some(matches) if path.is_legacy() && matches.is_empty() => return Err(no_such_path(call.args.get(2))),
+        Some(matches) if path.is_legacy() && matches.is_empty() => return Err(NO_PATH),
         Some(matches) => reply_limited(&mut call.reply, limit, &path, matches.into_iter().map(Some).collect(), reply_value),
         None => call.reply.null(),
     }
@@ -276,7 +282,7 @@ pub(in crate::command) fn memory(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
         sizes.push(Some(size));
     }
     if path.is_legacy() && sizes.is_empty() {
-        return Err(no_such_path(call.args.get(3)));
+        return Err(NO_PATH);
     }
     reply_results(&mut call.reply, &path, sizes, reply_count);
     Ok(())

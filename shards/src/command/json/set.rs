@@ -79,7 +79,11 @@ fn plan_set<'v>(
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) | (false, Condition::IfMissing) => Ok(()),
         (true, _) => path.select_parent(root, budget)?.map_or(Ok(()), |(object, name)| plan.add_member(object, name, value)),
-        (false, _) => matches.into_iter().try_for_each(|old| plan.replace(old, Cow::Borrowed(value))),
+        (false, _) => {
+            // A match inside another is written too before it is dropped, so the size of the result does not limit the copies.
+            budget.spend_on_copy((matches.len() - 1) * value.packed_bytes())?;
+            matches.into_iter().try_for_each(|old| plan.replace(old, Cow::Borrowed(value)))
+        }
     }
 }
 
@@ -176,6 +180,9 @@ pub(in crate::command) fn merge(shard: &mut Shard, call: &mut Call<'_, '_>) -> O
         plan.add_member(object, name, &Document::of_patch(patch.root()))?;
     }
     matches.into_iter().try_for_each(|target| plan.merge(target, patch.root(), &mut budget))?;
+    if plan.has_conflict() {
+        return Err(Error::new("ERR the patch gives conflicting changes, because one match of the path is inside another"));
+    }
     shard.edit_json(call.db, &call.key, handle, &mut plan, call.now);
     call.reply.ok();
     Ok(())

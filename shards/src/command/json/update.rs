@@ -1,6 +1,6 @@
 //! The JSON commands that change or remove existing values.
 
-use super::{NO_KEY, Outcome, clamp_index, integer_at, no_such_path, open, path_at, reply_count, reply_number, reply_results, wrong_type};
+use super::{NO_KEY, Outcome, clamp_index, integer_at, no_path_of, open, path_at, reply_count, reply_number, reply_results, wrong_type};
 use crate::command::Call;
 use crate::shard::Shard;
 use crate::value::json::{Budget, Document, Error, Kind, Operation, Path, Plan, Value};
@@ -8,7 +8,7 @@ use crate::wire::Proto;
 use std::borrow::Cow;
 
 /// Plans a change of each match of this type, and then makes all of them. Returns a result per match, `None` for those of another type.
-/// A legacy path, which is in argument 2, must have a match of this type.
+/// A legacy path must have a match of this type.
 fn update<'v, T>(
     shard: &mut Shard,
     call: &Call<'_, '_>,
@@ -18,7 +18,7 @@ fn update<'v, T>(
     let (handle, root) = open(shard, call)?.ok_or(NO_KEY)?;
     let (matches, mut plan) = (path.select_distinct(root, &mut Budget::default())?, Plan::new(root));
     if path.is_legacy() && matches.iter().all(|value| value.kind() != kind) {
-        return Err(matches.first().map_or_else(|| no_such_path(call.args.get(2)), |value| wrong_type(kind, *value)));
+        return Err(no_path_of(kind));
     }
     let results = matches.into_iter().map(|value| (value.kind() == kind).then(|| change(&mut plan, value)).transpose());
     let results = results.collect::<Result<_, _>>()?;
@@ -69,9 +69,11 @@ pub(in crate::command) fn toggle(shard: &mut Shard, call: &mut Call<'_, '_>) -> 
 /// `JSON.NUMINCRBY` and `JSON.NUMMULTBY`, with the arguments `key path number`.
 pub(in crate::command) fn calculate(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) -> Outcome {
     let (path, operand) = (path_at(call, 2, 4)?, Document::parse(call.args.get(3))?);
-    let Some(operand) = operand.root().as_number() else { return Err(wrong_type(Kind::Number, operand.root())) };
+    let (operand, mut budget) = (operand.root().as_number().ok_or(Error::new("ERR bad input number"))?.to_operand(), Budget::default());
     let mut results = update(shard, call, (&path, Kind::Number), |plan, value| {
-        let result = value.as_number().expect("the match is a number").apply(operation, operand)?;
+        let number = value.as_number().expect("the match is a number");
+        budget.spend(number.parse_steps())?;
+        let result = number.apply(operation, &operand)?;
         plan.replace(value, Cow::Owned(result.clone())).map(|()| result)
     })?;
     if path.is_legacy() {
@@ -92,7 +94,7 @@ pub(in crate::command) fn calculate(shard: &mut Shard, call: &mut Call<'_, '_>, 
 pub(in crate::command) fn strappend(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let last = call.args.len() - 1;
     let (path, suffix) = (path_at(call, if last == 2 { 3 } else { 2 }, 4)?, Document::parse(call.args.get(last))?);
-    let Some(suffix) = suffix.root().as_string() else { return Err(wrong_type(Kind::String, suffix.root())) };
+    let Some(suffix) = suffix.root().as_string() else { return Err(wrong_type(Kind::String)) };
     let lengths = update(shard, call, (&path, Kind::String), |plan, string| {
         plan.append(string, suffix).map(|()| string.text().len() + suffix.len())
     })?;

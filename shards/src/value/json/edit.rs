@@ -24,6 +24,11 @@ impl Edit<'_> {
         self.place.offset as usize..self.end as usize
     }
 
+    /// The end of a container has the same offset as the entry that follows it.
+    fn position(&self) -> (u32, u32, Reverse<u8>, u32) {
+        (self.place.block, self.place.offset, Reverse(self.place.level), self.end)
+    }
+
     /// Whether it inserts or removes children, as opposed to replacing a value.
     pub(super) fn changes_count(&self) -> bool {
         self.bytes.is_empty() || self.range().is_empty()
@@ -141,14 +146,18 @@ impl<'v> Plan<'v> {
         Ok(())
     }
 
+    /// Whether two edits write different values to one place, as when a patch is merged into a value and into a part of it.
+    pub(crate) fn has_conflict(&mut self) -> bool {
+        self.edits.sort_by_key(Edit::position);
+        self.edits.windows(2).any(|pair| pair[0].position() == pair[1].position() && pair[0].bytes != pair[1].bytes)
+    }
+
     /// The edits in the order of their positions. Of those with the same range, only the first is kept.
     #[inline]
     pub(super) fn sorted_edits(&mut self) -> &[Edit<'v>] {
         if self.edits.len() > 1 {
-            // The end of a container has the same offset as the entry that follows it.
-            let position = |edit: &Edit<'_>| (edit.place.block, edit.place.offset, Reverse(edit.place.level), edit.end);
-            self.edits.sort_by_key(position);
-            self.edits.dedup_by_key(|edit| position(edit));
+            self.edits.sort_by_key(Edit::position);
+            self.edits.dedup_by_key(|edit| edit.position());
         }
         &self.edits
     }

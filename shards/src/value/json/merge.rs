@@ -7,7 +7,7 @@ use std::borrow::Cow;
 impl Plan<'_> {
     pub(crate) fn merge(&mut self, target: Value<'_>, patch: Value<'_>, budget: &mut Budget) -> Result<(), Error> {
         if patch.kind() != Kind::Object || target.kind() != Kind::Object {
-            budget.spend_on(patch.entry.len())?;
+            budget.spend(1 + patch.entry.len() / 16)?;
             return self.replace(target, Cow::Owned(Document::of_patch(patch)));
         }
         let (mut added, mut added_depth) = (Vec::new(), 0);
@@ -18,7 +18,7 @@ impl Plan<'_> {
                 (Some(old), _) => self.merge(old, change, budget)?,
                 (None, Kind::Null) => {}
                 (None, _) => {
-                    budget.spend_on(change.entry.len())?;
+                    budget.spend_on_copy(name.len() + change.entry.len())?;
                     encoding::put(Tag::of_string(name), name, &mut added);
                     added_depth = added_depth.max(put_patched(change, &mut added));
                 }

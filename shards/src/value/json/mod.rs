@@ -6,6 +6,7 @@
 //!
 //! No reply or limit depends on the form or on the block boundaries, because those differ between replicas and after a restart.
 
+mod cbor;
 mod edit;
 mod encoding;
 mod merge;

@@ -9,7 +9,7 @@ pub(super) const BLOCKS_MAX: usize = 1 << 24;
 /// No object owns block 0.
 const EMPTY: u32 = 0;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct NameIndex {
     /// A block ID, above eight bits of the name's hash.
     slots: Box<[u32]>,

@@ -14,6 +14,13 @@ pub(crate) enum Operation {
     Multiply,
 }
 
+/// A number that was parsed once, to be applied to many.
+pub(crate) struct Operand {
+    is_integer: bool,
+    exact: Option<i128>,
+    nearest: f64,
+}
+
 /// The nearest double to a syntactically valid number.
 pub(super) fn to_f64(text: &[u8]) -> f64 {
     parse(text).expect("Rust parses every JSON number")
@@ -37,6 +44,15 @@ impl Number<'_> {
         to_f64(self.0)
     }
 
+    pub(crate) fn to_operand(self) -> Operand {
+        Operand { is_integer: self.is_integer(), exact: parse(self.0), nearest: self.to_f64() }
+    }
+
+    /// The cost of [`Number::to_f64`], which is slow for long numbers.
+    pub(crate) fn parse_steps(self) -> usize {
+        if self.0.len() > 40 { self.0.len() } else { self.0.len() / 16 }
+    }
+
     pub(super) fn compare(self, other: Number<'_>) -> Ordering {
         if !self.is_integer() || !other.is_integer() {
             return self.to_f64().partial_cmp(&other.to_f64()).expect("a JSON number is never NaN");
@@ -51,17 +67,17 @@ impl Number<'_> {
 
     /// # Errors
     /// If an integer needs more than 128 bits, or a double would be infinite.
-    pub(crate) fn apply(self, operation: Operation, operand: Number<'_>) -> Result<Document, Error> {
-        let text = if self.is_integer() && operand.is_integer() {
-            let result = parse::<i128>(self.0).zip(parse(operand.0)).and_then(|(left, right)| match operation {
+    pub(crate) fn apply(self, operation: Operation, operand: &Operand) -> Result<Document, Error> {
+        let text = if self.is_integer() && operand.is_integer {
+            let result = parse::<i128>(self.0).zip(operand.exact).and_then(|(left, right)| match operation {
                 Operation::Add => left.checked_add(right),
                 Operation::Multiply => left.checked_mul(right),
             });
             result.ok_or(Error::new("ERR numeric overflow"))?.to_string()
         } else {
             let result = match operation {
-                Operation::Add => self.to_f64() + operand.to_f64(),
-                Operation::Multiply => self.to_f64() * operand.to_f64(),
+                Operation::Add => self.to_f64() + operand.nearest,
+                Operation::Multiply => self.to_f64() * operand.nearest,
             };
             if !result.is_finite() {
                 return Err(Error::new("ERR result is not a number"));

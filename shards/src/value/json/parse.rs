@@ -41,6 +41,10 @@ impl Document {
         Value::root(&self.packed, None)
     }
 
+    pub(crate) fn packed_bytes(&self) -> usize {
+        self.packed.len()
+    }
+
     pub(super) fn of(tag: Tag, payload: &[u8]) -> Document {
         let mut packed = Vec::with_capacity(payload.len() + 5);
         encoding::put(tag, payload, &mut packed);

@@ -2,7 +2,7 @@
 
 use super::edit::Rewriter;
 use super::tree::{INLINE_BYTES_MAX, Tree};
-use super::{Document, Plan, Value, encoding};
+use super::{Document, Plan, Value, cbor, encoding};
 use crate::collection::{LargeId, PackLimits, WrongKind};
 use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
@@ -56,7 +56,12 @@ impl ValueType for JsonType {
         out.string(&text);
     }
 
-    fn decode_rdb_module(text: Vec<u8>) -> Option<Vec<u8>> {
+    fn decode_rdb_module(version: u64, data: Vec<u8>) -> Option<Vec<u8>> {
+        let text = match version {
+            3 => data,
+            4 => cbor::to_text(&data)?,
+            _ => return None,
+        };
         Document::parse(&text).ok().map(|document| document.packed)
     }
 }

@@ -12,7 +12,7 @@ use super::encoding::{self, Header, Link, Tag, header};
 use super::name_index::{BLOCKS_MAX, NameIndex};
 use super::{SIZE_MAX, Value};
 use crate::key::KeySeed;
-use crate::storage::heap::Heap;
+use crate::storage::heap::{Heap, Relocation};
 use crate::value::LargeValue;
 use std::collections::BTreeMap;
 
@@ -75,6 +75,13 @@ fn allocated(bytes: usize) -> usize {
     (bytes + bytes / 16).next_multiple_of(16)
 }
 
+/// Grows by an eighth, because doubling would add much to a document's memory.
+fn reserve<T>(items: &mut Vec<T>, additional: usize) {
+    if items.capacity() - items.len() < additional {
+        items.reserve_exact(additional + items.len() / 8);
+    }
+}
+
 /// What is needed to pack the document as it was at a savepoint.
 #[derive(Default)]
 struct Undo {
@@ -86,10 +93,12 @@ struct Undo {
 }
 
 impl Tree {
+    fn empty(seed: KeySeed) -> Tree {
+        Tree { blocks: vec![], nodes: vec![], free_blocks: vec![], free_nodes: vec![], size: 0, owned_bytes: 0, seed, undo: None }
+    }
+
     pub(super) fn build(packed: &[u8], seed: KeySeed) -> Tree {
-        let size = encoding::size(packed, |_| {});
-        let mut tree =
-            Tree { blocks: vec![], nodes: vec![], free_blocks: vec![], free_nodes: vec![], size, owned_bytes: 0, seed, undo: None };
+        let mut tree = Tree { size: encoding::size(packed, |_| {}), ..Tree::empty(seed) };
         tree.new_block(Box::default(), NO_NODE, 0);
         let root = tree.link_long_values(packed, false);
         tree.set_block(ROOT_BLOCK, root.into());
@@ -197,6 +206,7 @@ impl Tree {
 
     fn new_node(&mut self, children: &[u8], is_object: bool) -> u32 {
         let id = self.free_nodes.pop().unwrap_or_else(|| {
+            reserve(&mut self.nodes, 1);
             self.nodes.push(Node::default());
             self.nodes.len() as u32 - 1
         });
@@ -211,6 +221,7 @@ impl Tree {
     fn new_block(&mut self, bytes: Box<[u8]>, node: u32, count: u32) -> u32 {
         let id = self.free_blocks.pop().unwrap_or_else(|| {
             assert!(self.blocks.len() < BLOCKS_MAX, "a sparse tree is rebuilt long before it runs out of block IDs");
+            reserve(&mut self.blocks, 1);
             self.blocks.push(Block { bytes: Box::default(), node: FREE, first: 0, count: 0 });
             self.blocks.len() as u32 - 1
         });
@@ -341,6 +352,28 @@ impl LargeValue for Box<Tree> {
         self.owned_bytes -= self.nodes.drain(self.nodes.len().saturating_sub(freed)..).map(|node| node.bytes()).sum::<usize>();
         heap.note_directory(before, self.element_bytes());
         freed
+    }
+
+    fn defrag(&mut self, _: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        if cursor == 0 {
+            pass.reallocate_vec(&mut self.blocks);
+            pass.reallocate_vec(&mut self.nodes);
+            if pass.reallocates(size_of::<Tree>()) {
+                let empty = Tree::empty(self.seed);
+                let moved = Box::new(std::mem::replace(&mut **self, empty));
+                drop(std::mem::replace(self, moved));
+            }
+        }
+        if let Some(node) = self.nodes.get_mut(cursor as usize) {
+            pass.reallocate_vec(&mut node.blocks);
+            node.names.iter_mut().filter(|names| pass.reallocates(names.bytes())).for_each(|names| *names = names.clone());
+        }
+        // Every node has a block.
+        let block = self.blocks.get_mut(cursor as usize)?;
+        if pass.reallocates(block.bytes.len()) {
+            block.bytes = block.bytes[..].into();
+        }
+        Some(cursor + 1)
     }
 
     fn set_undo_active(&mut self, is_active: bool) {

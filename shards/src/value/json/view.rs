@@ -144,7 +144,7 @@ impl<'a> Value<'a> {
     pub(crate) fn equals(self, other: Value<'_>, is_strict: bool, budget: &mut Budget) -> Result<bool, Error> {
         budget.spend_on(self.text().len().min(other.text().len()))?;
         if let Some((left, right)) = self.as_number().zip(other.as_number()) {
-            budget.spend_on(4 * (left.0.len() + right.0.len()))?;
+            budget.spend(1 + left.parse_steps() + right.parse_steps())?;
             return Ok((!is_strict || left.is_integer() == right.is_integer()) && left.compare(right).is_eq());
         }
         if self.kind() != other.kind() || self.text() != other.text() {

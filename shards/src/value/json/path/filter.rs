@@ -60,7 +60,9 @@ impl Filter {
                 let Some(pattern) = pattern.value(current, root, budget)?.and_then(Value::as_string) else { return Ok(false) };
                 budget.spend(COMPILE_STEPS + pattern.len())?;
                 let text = text.value(current, root, budget)?;
-                Pattern::compile(pattern).map_or(Ok(false), |pattern| pattern.is_found_in(text, budget))
+                let compiled = Pattern::compile(pattern);
+                budget.spend(COMPILE_STEPS * compiled.as_ref().map_or(SIZE_KIB_MAX, |pattern| pattern.size_kib - 1))?;
+                compiled.map_or(Ok(false), |pattern| pattern.is_found_in(text, budget))
             }
         }
     }
@@ -68,7 +70,7 @@ impl Filter {
 
 fn order(left: Value<'_>, right: Value<'_>, budget: &mut Budget) -> Result<Option<Ordering>, Error> {
     if let Some((left, right)) = left.as_number().zip(right.as_number()) {
-        budget.spend_on(4 * (left.0.len() + right.0.len()))?;
+        budget.spend(1 + left.parse_steps() + right.parse_steps())?;
         return Ok(Some(left.compare(right)));
     }
     budget.spend_on(left.text().len().min(right.text().len()))?;
@@ -94,6 +96,9 @@ impl Operand {
 }
 
 const COMPILE_STEPS: usize = 200;
+const SIZE_KIB_MAX: usize = 32;
+/// A search takes memory for every group in every state.
+const GROUPS_MAX: usize = 16;
 
 /// A regular expression. A search takes time proportional to the text times the compiled size.
 #[derive(Clone, Debug)]
@@ -104,17 +109,34 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// `None` if it is invalid, or needs more than 32 KiB.
+    /// `None` if it is invalid, or exceeds a limit.
     pub(super) fn compile(text: &[u8]) -> Option<Pattern> {
         let text = str::from_utf8(text).ok().filter(|text| text.len() <= super::parse::PATH_BYTES_MAX)?;
         // The library does not report the size, but it enforces a limit.
         let compile = |size_kib: usize| RegexBuilder::new(text).size_limit(size_kib << 10).build().ok();
-        [1, 4, 32].into_iter().find_map(|size_kib| Some(Pattern { regex: compile(size_kib)?, size_kib }))
+        let pattern = [1, 4, SIZE_KIB_MAX].into_iter().find_map(|size_kib| Some(Pattern { regex: compile(size_kib)?, size_kib }));
+        pattern.filter(|pattern| pattern.regex.captures_len() <= 1 + GROUPS_MAX)
     }
 
     fn is_found_in(&self, value: Option<Value<'_>>, budget: &mut Budget) -> Result<bool, Error> {
         let Some(text) = value.and_then(Value::as_string) else { return Ok(false) };
         budget.spend((text.len() + 1) * self.size_kib)?;
         Ok(str::from_utf8(text).is_ok_and(|text| self.regex.is_match(text)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replicas and replay must agree on these, so an update of the library must not change them.
+    #[test]
+    fn the_limits_of_patterns_are_fixed() {
+        let size = |text: String| Pattern::compile(text.as_bytes()).map(|pattern| pattern.size_kib);
+        assert_eq!(
+            [30, 31, 126, 127, 1022, 1023].map(|count| size(format!("a{{{count}}}"))),
+            [Some(1), Some(4), Some(4), Some(32), Some(32), None]
+        );
+        assert_eq!([16, 17].map(|count| size("(a)".repeat(count))), [Some(4), None]);
     }
 }

@@ -5,6 +5,7 @@
 mod filter;
 mod parse;
 
+use super::tree::INLINE_BYTES_MAX;
 use super::{Error, Kind, Value};
 use filter::Filter;
 pub(crate) use parse::find_simple;
@@ -22,15 +23,30 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// A budget of this many steps.
+    pub fn of(steps: usize) -> Budget {
+        Budget(steps)
+    }
+
+    /// The steps that remain.
+    pub fn left(&self) -> usize {
+        self.0
+    }
+
+    /// Pays for a further copy of a value. The whole budget buys as much as one document can hold.
+    pub(crate) fn spend_on_copy(&mut self, bytes: usize) -> Result<(), Error> {
+        self.spend(bytes / 16)
+    }
+
     /// Spends one step, and more for these bytes.
     pub(crate) fn spend_on(&mut self, bytes: usize) -> Result<(), Error> {
         self.spend(1 + bytes / 64)
     }
 
-    fn spend(&mut self, steps: usize) -> Result<(), Error> {
-        let Some(left) = self.0.checked_sub(steps) else { return Err(Error::new("ERR the JSON path needs more than 4,000,000 steps")) };
-        self.0 = left;
-        Ok(())
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), Error> {
+        let is_enough = steps <= self.0;
+        self.0 = self.0.saturating_sub(steps);
+        if is_enough { Ok(()) } else { Err(Error::new("ERR the JSON path needs more than 4,000,000 steps")) }
     }
 }
 
@@ -148,20 +164,23 @@ impl Segment {
     }
 
     fn select_children<'a>(&self, value: Value<'a>, root: Value<'a>, budget: &mut Budget, out: &mut Vec<Value<'a>>) -> Result<(), Error> {
+        // A lookup may scan a block's children. Whether it does depends on the document's form, which the cost must not.
+        let len = value.count();
         for selector in &self.selectors {
+            budget.spend(if len <= INLINE_BYTES_MAX { len / 16 } else { 0 })?;
             budget.spend_on(if let Selector::Name(name) = selector { name.len() } else { 0 })?;
             match selector {
                 Selector::Name(name) => out.extend(value.get(name)),
                 Selector::Index(index) => out.extend(value.at(*index)),
                 Selector::Slice { start, end, step } if value.kind() == Kind::Array => {
-                    let len = value.count() as i64;
+                    let len = len as i64;
                     let [start, end] = [*start, *end].map(|index| if index < 0 { index + len } else { index }.clamp(0, len) as usize);
                     budget.spend(end.saturating_sub(start))?;
                     out.extend(value.elements_from(start).take(end.saturating_sub(start)).step_by(*step));
                 }
                 Selector::Slice { .. } => {}
                 Selector::Wildcard => {
-                    budget.spend(value.count())?;
+                    budget.spend(len)?;
                     out.extend(value.children());
                 }
                 Selector::Filter(filter) => {

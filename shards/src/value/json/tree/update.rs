@@ -3,7 +3,7 @@
 //! Edits name positions in the tree as it was before the command. Each block is therefore rewritten once, with all of its edits, and nothing
 //! is freed, split or merged until every block has been rewritten.
 
-use super::{FREE, NO_NODE, Node, Tree, Undo, cut, fits_block, index_names};
+use super::{Block, FREE, NO_NODE, Node, Tree, Undo, cut, fits_block, index_names, reserve};
 use crate::value::json::edit::{Edit, Rewriter};
 use crate::value::json::encoding::{self, Link};
 
@@ -119,7 +119,10 @@ impl Tree {
         }
         let unchanged = range.start + new.len();
         if new != old {
-            self.change_node(id, |node| _ = node.blocks.splice(range.clone(), new));
+            self.change_node(id, |node| {
+                reserve(&mut node.blocks, new.len().saturating_sub(old.len()));
+                node.blocks.splice(range.clone(), new);
+            });
         }
         self.number_blocks(id, range.start, unchanged);
         self.refresh_names(id);
@@ -131,6 +134,9 @@ impl Tree {
     }
 
     fn merge(&mut self, left: u32, right: u32) {
+        if self.block(right).count == 0 {
+            return self.free_block(right);
+        }
         let (left_len, merged) = (self.block(left).bytes.len(), [&*self.block(left).bytes, &self.block(right).bytes].concat());
         self.index(self.block(left).node, &merged[left_len..], left);
         self.blocks[left as usize].count += self.block(right).count;
@@ -158,7 +164,9 @@ impl Tree {
     #[inline]
     fn is_sparse(&self) -> bool {
         let spare = self.blocks.len().saturating_sub(8);
-        self.free_blocks.len() > 8 + spare / 3 * 2 || spare * 24 > self.size
+        // A long string is one block, so most blocks may be unused and still cost little.
+        let is_wasteful = self.free_blocks.len() * size_of::<Block>() > self.size / 8;
+        (self.free_blocks.len() > 8 + spare / 3 * 2 && is_wasteful) || spare * 24 > self.size
     }
 
     #[cold]
