@@ -93,13 +93,24 @@ fn status_of(code: &str) -> StatusCode {
     }
 }
 
+/// As in Redis, these search errors have no code.
+const UNCODED: [&str; 8] = [
+    "Unknown index name",
+    "Unknown Index name",
+    "Index already",
+    "Alias already",
+    "Alias conflicts",
+    "Alias does not",
+    "Cursor not found",
+    "Cursor does not",
+];
+
 impl From<PoolError> for ApiError {
     fn from(error: PoolError) -> ApiError {
         let (status, code) = match &error {
             PoolError::Refused(why) => {
                 let (code, text) = why.split_once(' ').unwrap_or((why, why));
-                // As in Redis, some search errors have no code.
-                let (code, text) = if code.contains(char::is_lowercase) { ("ERR", &**why) } else { (code, text) };
+                let (code, text) = if UNCODED.iter().any(|start| why.starts_with(start)) { ("ERR", &**why) } else { (code, text) };
                 return ApiError::new(status_of(code), &code.to_lowercase(), text);
             }
             PoolError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
