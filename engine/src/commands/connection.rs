@@ -131,7 +131,7 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     reply.bulk(b"role");
     reply.bulk(role);
     reply.bulk(b"modules");
-    reply.array(0);
+    super::module::write_list(&mut reply);
 }
 
 /// `SELECT index`, or the name of a namespace.

@@ -7,12 +7,15 @@ use shards::wire::Reply;
 use std::io::Write;
 
 const BUILT_IN: [&str; 2] = ["search", "ReJSON"];
-/// 8.0.0, as Redis numbers the modules that it bundles.
-const VERSION: i64 = 80_000;
+/// 8.4.0, as Redis numbers the modules that it bundles.
+const VERSION: i64 = 80_400;
 
 /// `MODULE LIST`
 pub(super) fn list<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let mut reply = Reply::new(out, request.proto);
+    write_list(&mut Reply::new(out, request.proto));
+}
+
+pub(super) fn write_list(reply: &mut Reply<'_>) {
     reply.array(BUILT_IN.len());
     for name in BUILT_IN {
         reply.map(4);

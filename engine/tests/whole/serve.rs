@@ -8,7 +8,7 @@ fn hello_negotiates_the_protocol() {
     check(
         r#"
         a> HELLO
-        = ["server" "redis" "version" "7.4.1" "proto" :2 "id" :… "mode" "standalone" "role" "master" "modules" []]
+        = ["server" "redis" "version" "7.4.1" "proto" :2 "id" :… "mode" "standalone" "role" "master" "modules" [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []]]]
         a> hello 3 SETNAME me
         = {"server" "redis" "version" "7.4.1" "proto" :3 "id" :… "mode" "standalone" "role" "master" "modules" []}
         a> CLIENT GETNAME
