@@ -116,6 +116,69 @@ class Commands(unittest.TestCase):
         wait_for("the idle cursor to be freed", lambda: isinstance(greedy.call(*opening.split()), list))
         call(other, opening)
 
+    def test_cursors_end_with_their_data(self) -> None:
+        client = self.connect()
+        for event in ["NAMESPACE ERASE 0 doc:", "FT.DROPINDEX docs", "NAMESPACE DROP 0"]:
+            client.call("FT.DROPINDEX", "docs")
+            self.fill(client)
+            cursor = call(client, "FT.AGGREGATE docs * LOAD 1 text WITHCURSOR COUNT 1")[1]
+            call(client, event)
+            client.call(*"FT.CREATE docs SCHEMA text TEXT".split())
+            refused(client, "Cursor not found", f"FT.CURSOR READ docs {cursor}")
+
+    def test_synonyms_and_dictionaries_persist_per_namespace(self) -> None:
+        client = self.connect("--dir", self.dir)
+        self.fill(client)
+        call(client, "FT.SYNUPDATE docs feet Boot shoe")
+        self.assertEqual([call(client, f"FT.DICT{line}") for line in ("ADD own shoal shoos shoos x", "DEL own x y")], [3, 1])
+        tenant = self.log_in(client, "tenant", "~doc:1")
+        refused(tenant, "NOPERM", "FT.SYNUPDATE docs feet sock")
+        call(client, "HSET doc:secret text shoep")
+        self.assertEqual(call(tenant, "FT.SPELLCHECK docs shoez"), [[b"TERM", b"shoez", [[b"1", b"shoes"]]]])
+        self.assertTrue(client.call("FT.DICTADD", "own", *range(20_000)).startswith("TOOLARGE"))
+        self.server.kill()
+        client = self.connect("--dir", self.dir, cores=2)
+        self.assertEqual(call(client, "FT.SEARCH docs boot LIMIT 0 0"), [10])
+        self.assertEqual(call(client, "FT.SYNDUMP docs"), [b"boot", [b"feet"], b"shoe", [b"feet"]])
+        suggestions = call(client, "FT.SPELLCHECK docs shoez DISTANCE 2 TERMS INCLUDE own")[0][2]
+        self.assertEqual([word for _, word in suggestions], [b"shoes", b"shoep", b"shoal", b"shoos"])
+        call(client, "FT.DROPINDEX docs")
+        self.fill(client)
+        self.assertEqual([call(client, "FT.SYNDUMP docs"), call(client, "FT.DICTDUMP own")], [[], [b"shoal", b"shoos"]])
+        call(client, "SELECT 1")
+        self.assertEqual(call(client, "FT.DICTDUMP own"), [])
+
+    def test_suggestions_are_logged_and_replicated(self) -> None:
+        primary, port = self.connect("--dir", self.dir), self.server.port
+        with server() as target, connect(target) as replica:
+            call(replica, f"REPLICAOF 127.0.0.1 {port}")
+            wait_for("the sync", lambda: resp.info(replica, "replication")["master_link_status"] == "up")
+            for line in ["ADD s shoe 1", "ADD s shop 2 PAYLOAD p", "ADD s shoe 4 INCR", "ADD s show 9", "DEL s show"]:
+                call(primary, f"FT.SUG{line}")
+            expected = [b"shoe", None, b"shop", b"p"]
+            wait_for("the stream", lambda: call(replica, "FT.SUGGET s sh WITHPAYLOADS") == expected)
+            self.assertNotIn("cmdstat_del", resp.info(replica, "commandstats"))
+        self.server.kill()
+        self.assertEqual(call(self.connect("--dir", self.dir), "FT.SUGGET s sh WITHPAYLOADS"), expected)
+
+    def test_the_scores_of_a_restricted_user_follow_writes(self) -> None:
+        admin = self.connect()
+        self.fill(admin)
+        call(admin, "FT.CREATE own PREFIX 1 doc:1 SCHEMA text TEXT")
+        tenant = self.log_in(admin, "tenant", "~doc:1*")
+        for change in ["PING", "HSET doc:12 text red,red,shoes", "HSET doc:1 text shoes", "DEL doc:12", "HSET doc:22 text shoes"]:
+            call(admin, change)
+            self.assertEqual(call(tenant, "FT.SEARCH docs shoes WITHSCORES"), call(admin, "FT.SEARCH own shoes WITHSCORES"))
+
+    def test_a_filter_follows_the_expiry_of_its_field(self) -> None:
+        client = self.connect("--set", "enable-debug-command=yes")
+        client.pipeline_raw([["MULTI"], "FT.CREATE shown FILTER !exists(@hidden) SCHEMA a TAG".split(), ["HSET", "k", "a", 1, "hidden", 1]])
+        self.assertEqual(call(client, "EXEC"), [b"OK", 2])
+        self.assertEqual(call(client, "FT.SEARCH shown * LIMIT 0 0"), [0])
+        call(client, "DEBUG SET-ACTIVE-EXPIRE 0")
+        call(client, "HPEXPIRE k 50 FIELDS 1 hidden")
+        wait_for("the TTL to pass", lambda: call(client, "FT.SEARCH shown * LIMIT 0 0") == [1])
+
     def test_a_released_index_keeps_its_rules(self) -> None:
         subprocess.run(["tar", "-C", self.dir, "-xf", CI / "fixtures/released/6a969a0/services.tar.xz"], check=True)
         client = self.connect("--dir", self.dir / "standalone")

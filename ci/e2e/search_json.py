@@ -40,6 +40,35 @@ class Json(unittest.TestCase):
     def search(self, query: str, options: str = "NOCONTENT") -> Any:
         return self.client.call("FT.SEARCH", "items", query, *options.split(), "PARAMS", 2, "v", struct.pack("<2d", 9, 9))
 
+    def test_aggregations_compute_with_values_and_return_matches(self) -> None:
+        large = [90_000_000_000_000_000, -3, 1_700_000_000_000_000_001, 5, 1_700_000_000_000_000_000]
+        for number in large:
+            call(self.client, f'JSON.SET n{number} $ {{"id":{number},"tags":"big","images":[[]]}}')
+        rows = call(self.client, "FT.AGGREGATE items @tag:{big} LOAD 3 $.id AS id SORTBY 2 @id ASC")[1:]
+        self.assertEqual([int(row[1]) for row in rows], sorted(large))
+        rows = call(self.client, "FT.AGGREGATE items * LOAD 2 tag price FILTER @tag=='x' DIALECT 3")[1:]
+        self.assertEqual(rows, [[b"tag", b'["x"]', b"price", b"[3,2.5]"]])
+
+    def test_costly_documents_are_left_out_or_postponed(self) -> None:
+        vectors = " ".join(f"$.v[*] AS v{n} VECTOR FLAT 6 TYPE FLOAT32 DIM 16384 DISTANCE_METRIC L2" for n in range(65))
+        call(self.client, f"FT.CREATE wide ON JSON PREFIX 1 w SCHEMA {vectors}")
+        call(self.client, "FT.CREATE deep ON JSON PREFIX 1 d SCHEMA $..x AS x NUMERIC")
+        self.client.call("JSON.SET", "w", "$", json.dumps({"v": [[1] * 16384] * 2}))
+        self.client.call("JSON.SET", "d", "$", json.dumps([{}] * 200_000))
+        for index, reason in [("wide", b"components in the vectors"), ("deep", b"500000 steps")]:
+            self.assertEqual(call(self.client, f"FT.SEARCH {index} * LIMIT 0 0 TIMEOUT 0"), [0])
+            self.assertIn(reason, pairs(pairs(call(self.client, f"FT.INFO {index}"))[b"Index Errors"])[b"last indexing error"])
+        keys = [f"d{{1}}{n}" for n in range(8)]
+        self.client.pipeline_raw([["JSON.SET", key, "$", json.dumps({"x": 0, "rest": [{}] * 20_000})] for key in keys])
+        changes = [["JSON.SET", key, "$.x", 7] for key in keys]
+        replies = self.client.pipeline_raw([*changes, "FT.SEARCH deep @x==7 LIMIT 0 0 TIMEOUT 0".split()])
+        self.assertEqual(resp.decode(replies[-1])[0], [len(keys)])
+
+    def test_erasure_counts_documents(self) -> None:
+        call(self.client, "XADD ab * f v")
+        report = pairs(call(self.client, "NAMESPACE ERASE 0 a"))
+        self.assertEqual([report[name] for name in (b"keys", b"json", b"stream")], [2, 1, 1])
+
     def test_any_value_of_a_field_matches(self) -> None:
         for query, expected in [
             ("*", "a b c"),

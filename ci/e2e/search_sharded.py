@@ -65,6 +65,20 @@ def check_definitions_and_cursors(first: Node, second: Node, hashes: model.Hashe
     assert second.call("FT._LIST") == [b"docs"]
 
 
+def check_hybrid_and_words(first: Node, second: Node, cluster: ShardedCluster) -> None:
+    second.call(*"FT.CREATE shop PREFIX 1 item: SCHEMA text TEXT v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2".split())
+    for number in range(20):
+        cluster.call("HSET", f"item:{number}", "text", "shoe " * (20 - number) + "red " * number, "v", bytes([number]))
+    assert second.call(*"FT.SYNUPDATE shop feet boot shoe".split()) == b"OK" and second.call(*"FT.DICTADD own shot".split()) == 1
+    for node in (first, second):
+        query = ["SEARCH", "boot", "VSIM", "@v", "$v", "COMBINE", "RRF", 2, "WINDOW", 3, "PARAMS", 2, "v", bytes([19])]
+        for reply in (node.call("FT.HYBRID", "shop", *query), node.call("FT.PROFILE", "shop", "HYBRID", "QUERY", *query)[0]):
+            assert [row[1] for row in reply[3]] == [b"item:%d" % number for number in (0, 19, 1, 18, 2, 17)], reply
+        corrections = node.call(*"FT.SPELLCHECK shop shoo TERMS INCLUDE own".split())
+        assert corrections == [[b"TERM", b"shoo", [[b"1", b"shoe"], [b"0", b"shot"]]]], corrections
+    first.call("FT.DROPINDEX", "shop", "DD")
+
+
 def main() -> None:
     flags = ["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]
     with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=flags) as cluster:
@@ -87,6 +101,7 @@ def main() -> None:
             model.check(client.call, {key: fields for key, fields in hashes.items() if key.startswith(b"doc:1")}, rng)
 
         check_definitions_and_cursors(first, second, hashes)
+        check_hybrid_and_words(first, second, cluster)
         check_shared_calls(first, second)
 
         first.call(*"FT.CREATE some PREFIX 1 doc:2 SCHEMA tag TAG".split())

@@ -1,4 +1,4 @@
-"""Measures search: how selective queries scale, what an index adds to HSET, and vector queries against pgvector.
+"""Measures search: how selective queries scale, what an index adds to HSET, and the memory, restart and queries of a vector index.
 
 Each server uses one core, and costs are its own CPU time. Needs `pip install numpy 'psycopg[binary]'`, and
 `micromamba create -p DIR -c conda-forge pgvector postgresql` with `--pgvector DIR`.
@@ -17,6 +17,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,7 @@ import numpy
 import psycopg
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from durable.witness import wait_loaded
 from judge import resp
 from judge.replica_set import wait_for
 from judge.server import Server
@@ -41,9 +43,10 @@ def cpu_seconds(pid: int) -> float:
 
 
 @contextlib.contextmanager
-def corewheel(binary: str) -> Iterator[tuple[int, resp.Client]]:
-    flags = "--http-port off --grpc-port off --set spin-us=0".split()
+def corewheel(binary: str, *extra: str) -> Iterator[tuple[int, resp.Client]]:
+    flags = "--http-port off --grpc-port off --set spin-us=0".split() + list(extra)
     with Server([binary, "server"], pin=max(os.sched_getaffinity(0)), extra=flags) as server, server.client(timeout=600) as client:
+        wait_loaded(server.port, server)
         yield server.pid, client
 
 
@@ -119,17 +122,37 @@ class Dataset:
         raise SystemExit(f"{name} did not reach a recall of {RECALL}")
 
 
-def corewheel_vectors(binary: str, data: Dataset) -> float:
-    with corewheel(binary) as (pid, client):
-        empty = resp.info(client, "memory")
+def wait_for_graph(client: resp.Client) -> None:
+    def is_ready() -> bool:
+        info = pairs(client.call("FT.INFO", "docs"))
+        return (info[b"percent_indexed"], info[b"pending_vectors"]) == (b"1", 0)
+
+    # Frequent commands would slow the linking down.
+    while not is_ready():
+        time.sleep(0.1)
+
+
+def corewheel_vectors(binary: str, data: Dataset, directory: str) -> float:
+    """Builds the graph, kills the server at once, and queries the graph that the restart restores."""
+    with corewheel(binary, "--dir", directory) as (pid, client):
+        empty, started = resp.info(client, "memory"), time.monotonic()
+
+        def memory(client: resp.Client) -> str:
+            full = resp.info(client, "memory")
+            used, resident = ((int(full[name]) - int(empty[name])) / data.vectors.nbytes for name in ("used_memory", "used_memory_rss"))
+            return f"hashes and index x{used:.2f} of raw, resident x{resident:.2f} (target <= 1.6)"
+
         client.call(*f"FT.CREATE docs SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE".split())
         cost_us(pid, client, (["HSET", n, "v", vector.tobytes()] for n, vector in enumerate(data.vectors)))
-        wait_for("the graph", lambda: pairs(client.call("FT.INFO", "docs"))[b"pending_vectors"] == 0, 3600)
-        full = resp.info(client, "memory")
-        used, resident = ((int(full[name]) - int(empty[name])) / data.vectors.nbytes for name in ("used_memory", "used_memory_rss"))
-        print(
-            f"corewheel: built in {cpu_seconds(pid):.1f} s; hashes and index x{used:.2f} of raw, resident x{resident:.2f} (target <= 2.5)"
-        )
+        wait_for_graph(client)
+        built_s = time.monotonic() - started
+        print(f"corewheel: built in {built_s:.1f} s; {memory(client)}")
+        os.kill(pid, signal.SIGKILL)
+    started = time.monotonic()
+    with corewheel(binary, "--dir", directory) as (pid, client):
+        wait_for_graph(client)
+        ready_s = time.monotonic() - started
+        print(f"corewheel: ready {ready_s:.1f} s after a restart, x{ready_s / built_s:.2f} of building (target <= 0.2); {memory(client)}")
 
         def search(ef: int) -> list[set[int]]:
             command = ["FT.SEARCH", "docs", f"*=>[KNN 10 @v $v EF_RUNTIME {ef}]", "NOCONTENT", "PARAMS", 2, "v"]
@@ -197,7 +220,8 @@ def main() -> None:
         indexed_writes(args.server, size)
     if args.only in (None, "vectors"):
         data = Dataset(size, 100 if args.quick else 500)
-        own = corewheel_vectors(args.server, data)
+        with tempfile.TemporaryDirectory() as directory:
+            own = corewheel_vectors(args.server, data, directory)
         if args.pgvector:
             peer = pgvector_vectors(args.pgvector.resolve(), data)
             print(f"at recall {RECALL}: {own:.0f} against {peer:.0f} queries/s: ratio {own / peer:.2f} (target >= 2)")

@@ -31,6 +31,7 @@ LARGE_RANGE = 10_500
 NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
 NEW_COMMANDS += ["FT.CREATE places SCHEMA at GEO", "FT.ALIASADD current docs", "FT.ALTER docs SCHEMA ADD tag TAG"]
 NEW_COMMANDS += ["JSON.SET document $ {}", "JSON.MSET {a}document $ 1 {b}document $ 2", "ACL SETUSER documents +@json"]
+NEW_COMMANDS += ["ACL SETUSER searcher -ft.alter", "FT.SYNUPDATE docs feet shoe sock", "FT.DICTADD words shoe", "FT.SUGADD titles shoe 1"]
 
 
 class Load(threading.Thread):

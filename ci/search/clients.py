@@ -19,7 +19,7 @@ from redisvl.extensions.cache.llm import SemanticCache
 from redisvl.extensions.message_history import SemanticMessageHistory
 from redisvl.extensions.router import Route, SemanticRouter
 from redisvl.index import SearchIndex
-from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, TextQuery, VectorQuery, VectorRangeQuery
+from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, HybridQuery, TextQuery, VectorQuery, VectorRangeQuery
 from redisvl.query.filter import Geo, GeoRadius, Num, Tag, Text
 from redisvl.utils.vectorize import CustomVectorizer
 
@@ -105,6 +105,8 @@ class Defaults(unittest.TestCase):
             (TextQuery("shoes socks", "title", text_weights={"socks": 0.1}, **options), "Running A Wool"),
             (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.1, dtype="float16", **options), "Running A Wool"),
             (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.9, dtype="float16", **options), "Wool A Running"),
+            (HybridQuery("shoes", "title", [0, 1], "v", combination_method="RRF", dtype="float16", **options), "Running A Wool"),
+            (HybridQuery("hat", "title", [1, 0], "v", combination_method="LINEAR", linear_alpha=0.01, dtype="float16", **options), "Wool A Running"),
             (FilterQuery((Geo("at") == GeoRadius(2.35, 48.85, 5)) & (Tag("kinds") != "sport"), ["title"]), "Wool"),
             (FilterQuery(Text("title") % "%%sokcs%%", ["title"]), "Wool"),
         ]:

@@ -24,6 +24,13 @@ VERSION = "8.2.1"
 SHA256 = "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7"
 
 
+def pytest_collection(session: Any) -> None:
+    """The tests are chosen by the server's version, but it is the version of search that matters to them."""
+    info = session.config.REDIS_INFO
+    version = next(module["ver"] for module in info["modules"] if module["name"] == "search")
+    info["version"] = f"{version // 10000}.{version // 100 % 100}.{version % 100}"
+
+
 def pytest_runtest_setup(item: Any) -> None:
     """The tests expect FLUSHDB to drop indexes, as it does in Redis."""
     with redis.Redis.from_url(item.config.getoption("--redis-url")) as client:

@@ -7,7 +7,7 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::data_dir::{DataDir, unfinished};
 use crate::recovery::{Chunks, NodeIdentity};
 use crate::server::Context;
-use crate::task::{Outcome, Task, TaskContext};
+use crate::task::{Outcome, Rest, Task, TaskContext};
 use crate::wal::FileOwner;
 use config::compression::Compression;
 use config::keyring::Keyring;
@@ -123,6 +123,11 @@ impl GraphFile {
     /// Whether a request of [`FileOwner::Keeper`] is for a graph file.
     pub fn owns(number: u64) -> bool {
         number >= NUMBER_FIRST
+    }
+
+    /// Whether an operation can continue without waiting for the disk.
+    pub fn is_runnable(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.rest() != Rest::Files)
     }
 
     /// Advances the operation. Returns its result when it ends.

@@ -206,17 +206,26 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
     if users.iter().any(|user| user.passwords.keys().any(auth::Password::is_scram)) {
         return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
     }
-    let names_json = |rule: &[u8]| {
-        let name = rule.strip_prefix(b"(").unwrap_or(rule);
-        matches!(name, [b'+' | b'-', name @ ..] if name.starts_with(b"@json") || name.starts_with(b"json."))
-    };
-    if users.records(None).values().any(|line| line.split(|byte| *byte == b' ').any(names_json)) {
-        return Err(format!("a rule for JSON commands {UPGRADE}").into_bytes());
+    let records = users.records(None);
+    let rules = records.values().flat_map(|line| line.split(|byte| *byte == b' ')).filter_map(|rule| str::from_utf8(rule).ok());
+    if let Some(name) = rules.filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-'])).find(|name| is_level_4(name)) {
+        return Err(format!("a rule for '{name:.64}' {UPGRADE}").into_bytes());
     }
     match users.unknown_namespaces().first() {
         Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
         None => Ok(()),
     }
+}
+
+/// Whether the release of level 3 does not know this command or category, and so could not load a rule that names it.
+fn is_level_4(name: &str) -> bool {
+    const OLDER_SEARCH: [&str; 6] = ["ft._list", "ft.aggregate", "ft.create", "ft.dropindex", "ft.info", "ft.search"];
+    const SUBCOMMANDS: [&str; 4] = ["gateway|full", "gateway|reserve", "replicaset|finalize-upgrade", "replicaset|reset-clock"];
+    let command = name.split('|').next().unwrap_or(name);
+    (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
+        || command.starts_with("json.")
+        || ["@json", "sql.changes", "sql.sample"].contains(&command)
+        || SUBCOMMANDS.contains(&name)
 }
 
 /// `ACL SETUSER username [rule ...]`: applied on every core before the reply.
@@ -382,6 +391,19 @@ pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
         for (field, value) in [("entry-id", entry.id), ("timestamp-created", entry.first_ms), ("timestamp-last-updated", refusal.last_ms)] {
             reply.bulk(field.as_bytes());
             reply.integer(value as i64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn rules_for_unreleased_commands_need_level_4() {
+        let released = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
+        for name in
+            shards::command::COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty()).map(|command| command.full_name)
+        {
+            assert_ne!(released.lines().any(|line| line.strip_prefix("command ") == Some(name)), super::is_level_4(name), "{name}");
         }
     }
 }

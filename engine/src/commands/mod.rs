@@ -208,7 +208,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "watch" => multi::watch,
         _ if name.ends_with("|help") => command::help,
         _ if name.starts_with("replicaset|") => replica_set::replicaset,
-        _ if name.starts_with("ft.") && name != "ft.cursor" => search::handle,
+        _ if name.starts_with("ft.") && !["ft.config", "ft.cursor"].contains(&name) && !name.starts_with("ft.sug") => search::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
         _ => return None,

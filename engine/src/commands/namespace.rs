@@ -1,7 +1,7 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
 use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
-use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{DbStats, ShardQuery};
 use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
 use auth::Users;
 use base::request::Request;
@@ -90,6 +90,7 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     match ctx.change_namespaces(revokes.then_some(db), change) {
         Ok(next) => {
             ctx.shared().catalog.change(|catalog| catalog.clear(db));
+            ctx.shared().cursors.close(|other, _| other == db);
             let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
                 let (flush, _) = find(b"flushdb").expect("FLUSHDB is in the command table");
                 ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
@@ -160,6 +161,7 @@ struct Erasure {
     db: Db,
     prefix: Arc<[u8]>,
     keys: [u64; Kind::ALL.len()],
+    documents: u64,
     bytes: u64,
     /// The number of passes over the namespace.
     passes: u64,
@@ -197,11 +199,7 @@ fn erase_keys<K: Kernel>(ctx: &mut CommandContext<'_, K>, erasure: Erasure) {
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
         let mut erasure = erasure;
         erasure.places.clear();
-        responses.iter().for_each(|response| {
-            if let ShardResponse::Erased(erased) = response {
-                erasure.take(erased)
-            }
-        });
+        responses.iter().filter_map(Erased::of).for_each(|(erased, documents)| erasure.take(&erased, documents));
         if erasure.places.is_empty() { erase_stores(ctx, erasure, reply) } else { erase_keys(ctx, erasure) }
     });
     ctx.scatter_to(&cores, query, then);
@@ -211,6 +209,7 @@ fn erase_keys<K: Kernel>(ctx: &mut CommandContext<'_, K>, erasure: Erasure) {
 fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut erasure: Erasure, reply: &mut Reply<'_>) {
     let Some(&core) = erasure.store_cores.last() else {
         if erasure.matched == 0 || erasure.passes == PASSES_MAX {
+            ctx.shared().cursors.close(|db, _| db == erasure.db);
             return erasure.report(ctx.settings(), reply);
         }
         erasure.begin_pass(ctx);
@@ -237,10 +236,11 @@ impl Erasure {
         self.passes += 1;
     }
 
-    fn take(&mut self, erased: &Erased) {
+    fn take(&mut self, erased: &Erased, documents: u64) {
+        self.documents += documents;
         self.keys.iter_mut().zip(erased.keys).for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
-        self.matched += erased.held + erased.keys.iter().sum::<u64>();
+        self.matched += erased.held + documents + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
             self.places.push((erased.core, erased.next));
         }
@@ -257,19 +257,21 @@ impl Erasure {
     fn report(&self, settings: &Settings, reply: &mut Reply<'_>) {
         let snapshots = if settings.dir.is_some() { u64::from(settings.snapshot_keep) } else { 0 };
         let sums = [
-            ("keys", self.keys.iter().sum()),
+            ("keys", self.keys.iter().sum::<u64>() + self.documents),
             ("memory", self.bytes),
             ("passes", self.passes),
             ("complete", u64::from(self.matched == 0 && self.store_counts[Tally::Left as usize] == 0)),
             ("snapshots-until-gone", snapshots),
         ];
-        reply.map(2 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
+        reply.map(3 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
         reply.bulk(b"namespace");
         reply.bulk(settings.namespaces.title(self.db).as_bytes());
         reply.bulk(b"prefix");
         reply.bulk(&self.prefix);
         let stores = Tally::NAMES.iter().copied().zip(self.store_counts.iter().copied());
-        for (name, count) in sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)).chain(stores) {
+        for (name, count) in
+            sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)).chain(stores).chain([("json", self.documents)])
+        {
             reply.bulk(name.as_bytes());
             reply.integer(count as i64);
         }

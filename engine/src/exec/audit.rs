@@ -138,7 +138,7 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
     let mut ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
     if command.properties().has(Attribute::ReadsIndex)
-        && let Some(schema) = shared.catalog.get().resolve(request.db, args.get(1))
+        && let Some(schema) = shared.catalog.get().resolve(request.db, args.get(1 + usize::from(command.full_name.contains('|'))))
     {
         ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
     }

@@ -90,6 +90,12 @@ impl Cursors {
         deleted.map(drop).ok_or_else(|| Error::new("Cursor", "does not exist"))
     }
 
+    /// Frees the cursors of the databases and indexes that `is_gone` accepts.
+    pub(crate) fn close(&self, is_gone: impl Fn(Db, &str) -> bool) {
+        let closed: Vec<_> = self.lock().extract_if(.., |_, cursor| is_gone(cursor.owner.db, &cursor.owner.index)).collect();
+        drop(closed);
+    }
+
     /// Frees the cursors that have been idle for too long. Takes no lock unless one may be due.
     pub(crate) fn expire(&self, now: MonotonicNs) {
         if !(1..=now.0).contains(&self.next_expiry_ns.load(Relaxed)) {

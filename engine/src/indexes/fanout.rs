@@ -29,11 +29,18 @@ pub(crate) enum FanoutError {
     Moving,
 }
 
-/// The merged result of all partitions. `args` is the client's request.
-pub(crate) async fn run(network: &Network, groups: &Groups, client: &Client, plan: &Plan, args: &[&[u8]]) -> Result<Partial, FanoutError> {
-    let Some(first) = plan.corpus_plan() else { return collect(network, groups, client, plan, args).await };
-    let corpus = collect(network, groups, client, &first, args).await?;
-    collect(network, groups, client, &plan.with_corpus(&corpus), args).await
+/// The merged result of all partitions. `args` is the client's request. A ranked `plan` gets its statistics.
+pub(crate) async fn run(
+    network: &Network,
+    groups: &Groups,
+    client: &Client,
+    plan: &mut Plan,
+    args: &[&[u8]],
+) -> Result<Partial, FanoutError> {
+    if let Some(first) = plan.corpus_plan() {
+        *plan = plan.with_corpus(&collect(network, groups, client, &first, args).await?);
+    }
+    collect(network, groups, client, plan, args).await
 }
 
 async fn collect(network: &Network, groups: &Groups, client: &Client, plan: &Plan, args: &[&[u8]]) -> Result<Partial, FanoutError> {

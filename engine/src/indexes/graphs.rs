@@ -46,8 +46,9 @@ impl Graphs {
         matches!(self.state, State::Unread)
     }
 
+    /// False while it waits for the disk, whose answer wakes the event loop.
     pub(super) fn is_busy(&self) -> bool {
-        !matches!(self.state, State::Idle | State::Unread)
+        self.file.as_ref().is_some_and(GraphFile::is_runnable)
     }
 }
 
@@ -69,10 +70,11 @@ impl Indexes {
         }
     }
 
-    /// Restores or saves a block, or starts doing so. The core must have finished loading.
-    pub(crate) fn poll_graphs<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
+    /// Restores or saves a block, or starts doing so if `may_start`.
+    pub(crate) fn poll_graphs<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, may_start: bool) {
         let Indexes { graphs: Graphs { file: Some(file), state, .. }, local, .. } = self else { return };
         match state {
+            State::Idle | State::Unread if !may_start => return,
             State::Unread if !local.is_empty() => {
                 file.begin_read(cx);
                 *state = State::Reading { is_whole: true };

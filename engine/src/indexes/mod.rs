@@ -25,6 +25,8 @@ use std::sync::Arc;
 
 /// Allocations of dropped indexes that one iteration frees.
 const FREES_PER_ITERATION: usize = 4096;
+/// After this much work on changed JSON documents, an iteration leaves the others to later slices.
+const JSON_UNITS_PER_ITERATION: usize = 100_000;
 /// A backfill may exceed a memory limit by one part in this many, so that a full server can rebuild its indexes after a restart.
 const BACKFILL_MARGIN_DIVISOR: u64 = 10;
 
@@ -34,6 +36,8 @@ pub struct IndexQuery {
     pub(crate) plan: Arc<Plan>,
     /// `None` if the caller may read every key of the index.
     pub(crate) readable: Option<KeyFilter>,
+    /// The address of the user that `readable` holds.
+    pub(crate) reader: usize,
 }
 
 impl fmt::Debug for IndexQuery {
@@ -84,6 +88,10 @@ impl Indexes {
     /// Whether the event loop should poll the indexes again without sleeping.
     pub(crate) fn has_work(&self, shard: &Shard) -> bool {
         shard.has_indexed_changes() || !self.garbage.is_empty() || self.graphs.is_busy() || self.next_busy().is_some()
+    }
+
+    pub(crate) fn has_catalog(&self, catalog: &SharedCatalog) -> bool {
+        self.version == catalog.version()
     }
 
     /// Adopts new definitions and applies changed keys. Returns the queries of dropped indexes. A core that is loading keeps no
@@ -152,11 +160,16 @@ impl Indexes {
 
     /// Applies the shard's change feed.
     fn apply_changes(&mut self, shard: &mut Shard, seed: u64, now: u64) {
+        let mut units = 0;
         shard.drain_indexed_changes(|shard, change| {
             let (Touch::Key(db, ..) | Touch::Database(db)) = change;
             for LocalIndex { index, running, .. } in self.local.iter_mut().filter(|local| local.db == db) {
                 if let Touch::Key(_, key, _) = change {
-                    index.refresh(&Database { shard, db, now }, key, running);
+                    // The cost of a hash is in proportion to the write, but one small write can make paths visit a whole document.
+                    let is_json = index.schema().json_paths().is_some();
+                    if !(is_json && units > JSON_UNITS_PER_ITERATION && index.postpone(key)) {
+                        units += index.refresh(&Database::new(shard, db, now), key, running) * usize::from(is_json);
+                    }
                 } else {
                     self.graphs.is_outdated |= index.graph_counts() != (0, 0);
                     let empty = Index::new(index.schema().clone(), seed);

@@ -95,7 +95,7 @@ impl<K: Kernel> Context<'_, K> {
         if started_ns < indexes.link_after_ns || !index.has_work() {
             return;
         }
-        index.link_vectors_of(&Database { shard: self.shard, db: *db, now: self.now.wall.0 });
+        index.link_vectors_of(&Database::new(self.shard, *db, self.now.wall.0));
         if std::mem::replace(&mut indexes.commands_seen, commands) != commands || !running.is_empty() {
             indexes.link_after_ns = started_ns + 2 * self.kernel.stamp_ns().saturating_sub(started_ns);
         }
@@ -105,14 +105,14 @@ impl<K: Kernel> Context<'_, K> {
     fn catch_up(&mut self, at: usize) -> bool {
         let now = self.now.wall.0;
         let LocalIndex { db, index, running, .. } = &mut self.indexes.local[at];
-        let is_current = index.catch_up(&Database { shard: self.shard, db: *db, now }, running);
+        let is_current = index.catch_up(&Database::new(self.shard, *db, now), running);
         self.indexes.charge(self.shard);
         is_current
     }
 
     /// Starts a query at its position in the request order. Most finish in this first slice.
     pub(crate) fn begin_query(&mut self, from: CoreId, handle: ReplyHandle, query: &Arc<IndexQuery>) -> Option<Slice> {
-        let IndexQuery { request, plan, readable } = &**query;
+        let IndexQuery { request, plan, readable, reader } = &**query;
         let deadline = MonotonicNs(self.now.monotonic.0 + plan.timeout_ms * 1_000_000);
         let pending = Pending { query: query.clone(), from, handle, deadline, busy_ns: 0, to_delete: Vec::new() };
         let found = self.indexes.local.iter().position(|local| local.db == request.db && *local.index.schema() == plan.schema);
@@ -129,7 +129,8 @@ impl<K: Kernel> Context<'_, K> {
         } else if running.len() >= RUNNING_MAX {
             self.finish(&pending, Err(Error::new("TRYAGAIN", format!("{RUNNING_MAX} queries are already running on this index"))));
         } else {
-            let execution = Execution::new(plan.clone(), partitions, readable.clone(), pending);
+            let mut execution = Execution::new(plan.clone(), partitions, readable.clone(), pending);
+            execution.identify_reader((*reader, request.command));
             if is_current {
                 return Some(self.run_slice(at, execution, RUNNING_MAX));
             }
@@ -155,7 +156,7 @@ impl<K: Kernel> Context<'_, K> {
             execution.restrict(owned);
             execution.context.to_delete.retain(|key| owned.contains(self.shard.key(key).partition().0 as u8));
         }
-        let progress = execution.step(&self.indexes.local[at].index, &Database { shard: self.shard, db, now: self.now.wall.0 });
+        let progress = execution.step(&self.indexes.local[at].index, &Database::new(self.shard, db, self.now.wall.0));
         Slice { at, db, execution, progress, started_ns, position }
     }
 

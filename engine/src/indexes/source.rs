@@ -4,20 +4,31 @@ use search::{Error, JsonKind, JsonVisitor, Result, Schema};
 use shards::indexing::HashView;
 use shards::json::{self, Budget, JsonView, Kind, Path};
 use shards::{Db, PartitionId, Shard};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+
+/// The steps of all paths in one document. It is less than a command gets, because every write to the document pays it for every index.
+const STEPS_MAX: usize = 500_000;
 
 // The search crate numbers partitions with a `u8`.
 const _: () = assert!(shards::key::PARTITION_COUNT == 256);
 
 pub(super) struct Database<'a> {
-    pub(super) shard: &'a Shard,
-    pub(super) db: Db,
-    pub(super) now: u64,
+    shard: &'a Shard,
+    db: Db,
+    now: u64,
+    /// Spent on JSONPaths so far.
+    steps: Cell<usize>,
+}
+
+impl<'a> Database<'a> {
+    pub(super) fn new(shard: &'a Shard, db: Db, now: u64) -> Database<'a> {
+        Database { shard, db, now, steps: Cell::new(0) }
+    }
 }
 
 struct StoredHash<'a>(HashView<'a>);
 /// All paths share one budget per document.
-struct StoredJson<'a>(JsonView<'a>, RefCell<Budget>);
+struct StoredJson<'a>(JsonView<'a>, RefCell<Budget>, &'a Cell<usize>);
 struct StoredValue<'a>(json::Value<'a>);
 
 /// Fails if a field of an index of JSON documents has an invalid path.
@@ -47,7 +58,11 @@ impl search::Source for Database<'_> {
     }
 
     fn json(&self, key: &[u8]) -> Option<Box<dyn search::Json + '_>> {
-        Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?, RefCell::default())))
+        Some(Box::new(StoredJson(self.shard.json_view(self.db, key, self.now)?, RefCell::new(Budget::of(STEPS_MAX)), &self.steps)))
+    }
+
+    fn path_units(&self) -> usize {
+        self.steps.get()
     }
 
     fn address(&self, key: &[u8], field: &[u8]) -> Option<u32> {
@@ -91,7 +106,10 @@ impl search::Json for StoredJson<'_> {
     }
 
     fn select(&self, path: &str, visit: JsonVisitor<'_>) -> Result<()> {
-        let matches = parse_path(path)?.select(self.0.root, &mut self.1.borrow_mut()).map_err(|error| path_error(path, &error))?;
+        let left = self.1.borrow().left();
+        let matches = parse_path(path)?.select(self.0.root, &mut self.1.borrow_mut());
+        self.2.set(self.2.get() + path.len() + left - self.1.borrow().left());
+        let matches = matches.map_err(|_| Error::too_large(format!("the paths need more than {STEPS_MAX} steps in one document")))?;
         matches.into_iter().try_for_each(|value| visit(&StoredValue(value)))
     }
 }

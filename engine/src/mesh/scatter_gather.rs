@@ -316,7 +316,7 @@ pub enum ShardResponse {
     Watched(Vec<Watched>),
     /// A number.
     Count(u64),
-    /// The progress of [`ShardQuery::Erase`].
+    /// No longer produced: [`ShardQuery::Erase`] responds with counts.
     Erased(Box<Erased>),
     /// The response to [`ShardQuery::Index`].
     Index {

@@ -36,10 +36,13 @@ impl Erased {
         (Erased { core, next, keys: [0; Kind::ALL.len()], bytes: 0, held: 0 }, found)
     }
 
-    /// Counts a key that is about to be deleted.
-    pub(crate) fn count(&mut self, shard: &Shard, db: Db, key: &[u8], kind: Kind, now: u64) {
+    /// Counts a key that is about to be deleted. A JSON document has no [`Kind`] of its own, and is added to `documents`.
+    pub(crate) fn count(&mut self, documents: &mut u64, shard: &Shard, (db, key): (Db, &[u8]), kind: Kind, now: u64) {
         self.bytes += shard.inspect(db, &shard.key(key), now).map_or(0, |seen| seen.memory_bytes as u64);
-        self.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1;
+        match kind {
+            Kind::Stream if shard.json_view(db, key, now).is_some() => *documents += 1,
+            _ => self.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1,
+        }
     }
 }
 

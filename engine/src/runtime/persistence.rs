@@ -253,9 +253,8 @@ impl<K: Kernel> Core<K> {
 
     /// Advances the saving or restoring of vector graphs.
     pub(crate) fn poll_graphs(&mut self) {
-        if !self.is_loading() && !self.is_draining() {
-            self.indexes.poll_graphs(&mut persistence_context!(self));
-        }
+        let may_start = !self.is_loading() && !self.is_draining();
+        self.indexes.poll_graphs(&mut persistence_context!(self), may_start);
     }
 
     /// Changes to this core's shard since the last snapshot.

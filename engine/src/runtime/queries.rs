@@ -124,7 +124,7 @@ impl<K: Kernel> Core<K> {
             ShardQuery::DropStores(db) => self.executor.drop_stores(*db, self.now.wall.0),
             ShardQuery::Erase { db, prefix, places } => {
                 let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("every queried core has a cursor");
-                return ShardResponse::Erased(Box::new(self.erase_step(*db, prefix, *from)));
+                return self.erase_step(*db, prefix, *from);
             }
             ShardQuery::KeysInSlot { slot, count_max } => {
                 return ShardResponse::Keys(keys_in_slot(&mut self.executor.shard, *slot, *count_max, self.now.wall.0));

@@ -11,6 +11,27 @@ pub(crate) fn quoted(text: impl AsRef<[u8]>) -> String {
     format!("'{}'", String::from_utf8_lossy(&text[..text.len().min(64)]).escape_debug())
 }
 
+/// The same between backticks, as in Redis's messages.
+pub(crate) fn ticked(text: impl AsRef<[u8]>) -> String {
+    let quoted = quoted(text);
+    format!("`{}`", &quoted[1..quoted.len() - 1])
+}
+
+/// Fails at the next argument. Options that Redis has are refused as unsupported.
+pub(crate) fn unknown<T>(args: &mut Args<'_>) -> Result<T> {
+    const UNSUPPORTED: [&str; 9] =
+        ["TEMPORARY", "SKIPINITIALSCAN", "LANGUAGE_FIELD", "EXPANDER", "EXPLAINSCORE", "FORMAT", "WITHSCHEMA", "WITHCURSOR", "ASYNC"];
+    match args.one_of(&UNSUPPORTED) {
+        Some(option) => Err(unsupported(format_args!("option '{option}'"))),
+        None => Err(Error::syntax(format!("Unknown argument {}", ticked(args.bytes("an argument")?)))),
+    }
+}
+
+/// Replaces an error's text with Redis's.
+pub(crate) fn worded<T>(result: Result<T>, text: &str) -> Result<T> {
+    result.map_err(|_| Error::syntax(text))
+}
+
 pub(crate) fn unsupported(what: impl Display) -> Error {
     Error::syntax(format!("{what} is not supported"))
 }

@@ -1,6 +1,6 @@
 //! GEO fields: points, distances, and the keys that order points so that a circle is a few ranges.
 
-use crate::args::{number, parse_number, refuse};
+use crate::args::{number, parse_number};
 use std::ops::RangeInclusive;
 use store::{Args, Error, Result};
 
@@ -68,16 +68,23 @@ pub(crate) struct Circle {
     meters: f64,
 }
 
+impl std::fmt::Display for Circle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:.6},{:.6} --> {:.6} m", self.center.longitude, self.center.latitude, self.meters)
+    }
+}
+
 impl Circle {
     /// Parses `longitude latitude radius unit`.
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<Circle> {
         let center = Point::new(number(args, "the longitude")?, number(args, "the latitude")?);
-        let center = center.ok_or_else(|| Error::syntax("the longitude must be within ±180, and the latitude within ±90"))?;
+        let center = center
+            .ok_or_else(|| Error::syntax("Invalid GeoFilter lat/lon: the longitude must be within ±180, and the latitude within ±90"))?;
         let radius = number(args, "the radius")?;
         match UNITS.into_iter().find(|(name, _)| args.keyword(name)) {
-            Some(_) if radius < 0.0 => Err(Error::syntax("the radius must not be negative")),
+            Some(_) if radius < 0.0 => Err(Error::syntax("Invalid GeoFilter radius: it is negative")),
             Some((_, meters)) => Ok(Circle { center, meters: radius * meters }),
-            None => refuse(args, "unit"),
+            None => Err(Error::syntax("Invalid GeoFilter unit: expected m, km, mi or ft")),
         }
     }
 

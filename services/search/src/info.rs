@@ -1,5 +1,6 @@
 //! The statistics of an index, and the reply of `FT.INFO`.
 
+use crate::limits::{ROWS_MAX, TIMEOUT_MS_DEFAULT};
 use crate::schema::{Field, Kind};
 use crate::{Partial, Schema};
 use store::Value;
@@ -36,15 +37,18 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
     let (key, error) = stats.last_failure.unwrap_or_else(|| ("N/A".into(), "N/A".into()));
     let errors =
         vec![("indexing failures", stats.failures.into()), ("last indexing error", error.into()), ("last indexing error key", key.into())];
-    let definition = vec![
+    let mut definition = vec![
         ("key_type", if schema.is_json { "JSON" } else { "HASH" }.into()),
         ("prefixes", prefixes),
         ("default_language", schema.language.name.into()),
         ("default_score", schema.score.to_string().into()),
     ];
+    let filter = schema.condition.as_ref().map(|condition| &condition.text);
+    let optional = [("filter", filter), ("score_field", schema.score_field.as_ref()), ("payload_field", schema.payload_field.as_ref())];
+    definition.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?.as_str().into()))));
     let mut pairs = vec![
         ("index_name", schema.name().into()),
-        ("index_options", schema.flags.iter().copied().collect()),
+        ("index_options", schema.flags.iter().copied().filter(|flag| *flag != "INDEXALL").collect()),
         ("index_definition", Value::Map(definition)),
         ("attributes", schema.fields.iter().map(|field| describe_field(field, is_resp3)).collect()),
         ("num_docs", merged.total.into()),
@@ -61,6 +65,19 @@ pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
     Value::Map(pairs)
 }
 
+/// The settings of Redis that have an equivalent here, with their fixed values.
+pub fn settings() -> [(&'static str, String); 7] {
+    [
+        ("DEFAULT_DIALECT", "2".into()),
+        ("DEFAULT_SCORER", "BM25STD".into()),
+        ("MAXAGGREGATERESULTS", ROWS_MAX.to_string()),
+        ("MAXSEARCHRESULTS", ROWS_MAX.to_string()),
+        ("MINPREFIX", "1".into()),
+        ("ON_TIMEOUT", "fail".into()),
+        ("TIMEOUT", TIMEOUT_MS_DEFAULT.to_string()),
+    ]
+}
+
 fn describe_field(field: &Field, is_resp3: bool) -> Value {
     let names = [("identifier", &*field.identifier), ("attribute", &field.name), ("type", field.kind.name())];
     let mut pairs = Vec::from(names.map(|(name, value)| (name, Value::from(value))));
@@ -68,6 +85,7 @@ fn describe_field(field: &Field, is_resp3: bool) -> Value {
         Kind::Tag(options) => pairs.push(("SEPARATOR", Vec::from_iter(options.separator).into())),
         Kind::Text => pairs.push(("WEIGHT", field.weight.to_string().into())),
         Kind::Numeric | Kind::Geo => {}
+        Kind::Shape { is_spherical } => pairs.push(("coord_system", if is_spherical { "SPHERICAL" } else { "FLAT" }.into())),
         Kind::Vector(options) => {
             pairs.extend([
                 ("algorithm", if options.is_hnsw { "HNSW" } else { "FLAT" }.into()),
@@ -81,7 +99,7 @@ fn describe_field(field: &Field, is_resp3: bool) -> Value {
             }
         }
     }
-    let flags = field.flags.iter().copied().map(Value::from);
+    let flags = field.flags.iter().copied().filter(|flag| *flag != "PHONETIC").map(Value::from);
     if is_resp3 {
         pairs.push(("flags", flags.collect()));
         return Value::Map(pairs);

@@ -7,10 +7,12 @@ mod args;
 mod geo;
 mod index;
 mod info;
+mod lexicon;
 pub mod limits;
 mod partitions;
 mod query;
 mod schema;
+mod shape;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -21,6 +23,10 @@ pub use index::Index;
 #[doc(hidden)]
 pub use index::hnsw::GraphCursor;
 pub use info::describe;
+#[doc(hidden)]
+pub use info::settings;
+#[doc(hidden)]
+pub use lexicon::Lexicon;
 pub use partitions::Partitions;
 pub use query::execution::{Execution, KeyFilter};
 pub use query::output::{Hit, Output};
@@ -28,8 +34,10 @@ pub use query::output::{Hit, Output};
 pub use query::output::{Page, Record};
 pub use query::partial::Partial;
 #[doc(hidden)]
-pub use query::plan::Paging;
+pub use query::plan::{Form, Paging};
 pub use query::plan::{Plan, Verb};
+#[doc(hidden)]
+pub use query::spelling::Correction;
 pub use schema::Schema;
 pub use source::{Hash, Source};
 #[doc(hidden)]

@@ -31,9 +31,13 @@ pub const TIMEOUT_MS_MAX: usize = 600_000;
 pub(crate) const PATTERN_BYTES_MAX: usize = 127;
 /// Vectors of one field in one JSON document.
 pub(crate) const VECTORS_MAX: usize = 128;
+/// Components of all vectors in one document.
+pub(crate) const COMPONENTS_MAX: usize = FIELDS_MAX * DIMENSIONS_MAX;
 /// The work units of the expressions and groups of one document, and of all steps after the merge. Neither can pause.
 pub(crate) const UNSLICED_UNITS_MAX: usize = 4 << 20;
 
 /// The work of one slice. A unit is about one cache miss, or [`UNIT_BYTES`] of data.
 pub(crate) const SLICE_UNITS: usize = if cfg!(test) { 64 } else { 4096 };
 pub(crate) const UNIT_BYTES: usize = 64;
+/// Splitting text into words or formatting JSON takes about this much longer than copying it.
+pub(crate) const PROCESSING_FACTOR: usize = 16;

@@ -2,8 +2,9 @@
 //!
 //! A definition keeps the text rules that it was created with. Those of feature level 3 have no stemming, stop words or ranking.
 
-use crate::args::{at_most, counted, name, number, quoted, refuse, unsupported};
+use crate::args::{at_most, counted, name, number, quoted, refuse, ticked, unknown, unsupported};
 use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX};
+use crate::query::condition::Condition;
 use crate::text::language::{DEFAULT_STOP_WORDS, Language};
 use crate::text::{Analyzer, TagOptions, fold_case};
 use crate::vector::{Element, LEVEL_3_COMPONENT_MAX, VectorOptions};
@@ -13,7 +14,7 @@ const DEFINITION_BYTES_MAX: usize = 64 << 10;
 const STOP_WORDS_MAX: usize = 1024;
 /// The stored arguments start with these if the index has the text rules of level 4. No index has an empty name.
 const LEVEL_4_RULES: [&[u8]; 2] = [b"", b"4"];
-const TYPES: [&str; 5] = ["TAG", "TEXT", "NUMERIC", "GEO", "VECTOR"];
+const TYPES: [&str; 6] = ["TAG", "TEXT", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"];
 
 /// Which keys an index covers, and how their fields are indexed.
 #[derive(Debug, PartialEq)]
@@ -29,6 +30,11 @@ pub struct Schema {
     pub(crate) language: Language,
     /// The factor of every document's score.
     pub(crate) score: f64,
+    /// Where a document has its own factor.
+    pub(crate) score_field: Option<String>,
+    pub(crate) payload_field: Option<String>,
+    /// `FILTER`
+    pub(crate) condition: Option<Condition>,
     /// Options without a value.
     pub(crate) flags: Vec<&'static str>,
     encoded: Vec<u8>,
@@ -52,6 +58,7 @@ pub(crate) enum Kind {
     Text,
     Numeric,
     Geo,
+    Shape { is_spherical: bool },
     Vector(VectorOptions),
 }
 
@@ -62,6 +69,7 @@ impl Kind {
             Kind::Text => "TEXT",
             Kind::Numeric => "NUMERIC",
             Kind::Geo => "GEO",
+            Kind::Shape { .. } => "GEOSHAPE",
             Kind::Vector(_) => "VECTOR",
         }
     }
@@ -96,19 +104,33 @@ impl Schema {
             has_own_stop_words: false,
             language: if is_level_4 { Language::ENGLISH } else { Language::NONE },
             score: 1.0,
+            score_field: None,
+            payload_field: None,
+            condition: None,
             flags: Vec::new(),
             encoded: stored.flat_map(|argument| [&(argument.len() as u32).to_le_bytes(), *argument].concat()).collect(),
         };
+        let mut condition = None;
         while !args.keyword("SCHEMA") {
-            schema.parse_option(args)?;
+            if args.keyword("FILTER") {
+                condition = Some(args.text("the filter")?);
+            } else {
+                schema.parse_option(args)?;
+            }
         }
         schema.analyzer.stop_words.sort_unstable();
         schema.fields = parse_fields(args, &schema)?;
+        schema.condition = condition.map(|text| Condition::parse(text, &schema)).transpose()?;
         Ok(schema)
     }
 
     fn parse_option(&mut self, args: &mut Args<'_>) -> Result<()> {
-        match args.one_of(&["ON", "PREFIX", "SCORE", "STOPWORDS", "LANGUAGE", "NOOFFSETS", "NOHL", "NOFREQS", "MAXTEXTFIELDS"]) {
+        const FLAGS: [&str; 5] = ["NOOFFSETS", "NOHL", "NOFREQS", "NOFIELDS", "MAXTEXTFIELDS"];
+        let option = args.one_of(&["ON", "PREFIX", "SCORE", "SCORE_FIELD", "PAYLOAD_FIELD", "STOPWORDS", "LANGUAGE", "INDEXALL"]);
+        match option.or_else(|| args.one_of(&FLAGS)) {
+            Some("SCORE_FIELD") => self.score_field = Some(name(args, "a field name")?),
+            Some("PAYLOAD_FIELD") => self.payload_field = Some(name(args, "a field name")?),
+            Some("INDEXALL") if args.one_of(&["ENABLE", "DISABLE"]).is_none() => return unknown(args),
             Some("ON") => self.is_json = !args.keyword("HASH") && (args.keyword("JSON") || refuse(args, "key type")?),
             Some("PREFIX") => {
                 self.prefixes = counted(args, "PREFIX", FIELDS_MAX)?.into_iter().map(Vec::from).collect();
@@ -123,8 +145,8 @@ impl Schema {
             }
             Some("LANGUAGE") => self.language = Language::parse(args)?,
             Some(flag) => self.flags.push(flag),
-            None if args.is_empty() => return Err(Error::syntax("missing SCHEMA")),
-            None => return refuse(args, "option"),
+            None if args.is_empty() => return Err(Error::syntax("No schema found")),
+            None => return unknown(args),
         }
         Ok(())
     }
@@ -132,13 +154,18 @@ impl Schema {
     /// A part of the definition that the release of level 3 refuses.
     fn level_4_feature(&self) -> Option<&'static str> {
         let of_field = |field: &Field| match field.kind {
-            Kind::Geo => Some("GEO"),
+            Kind::Geo | Kind::Shape { .. } => Some(field.kind.name()),
+            Kind::Vector(options) if options.is_vamana => Some("SVS-VAMANA"),
             Kind::Vector(options) if options.element != Element::Float32 => Some(options.element.name()),
-            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX"].into_iter().find(|flag| field.has(flag)),
+            _ => ["WITHSUFFIXTRIE", "INDEXEMPTY", "NOINDEX", "PHONETIC"].into_iter().find(|flag| field.has(flag)),
         };
         (self.is_json.then_some("ON JSON"))
             .or((self.language != Language::NONE).then_some("LANGUAGE"))
             .or((!self.analyzer.stop_words.is_empty()).then_some("STOPWORDS"))
+            .or(self.condition.as_ref().map(|_| "FILTER"))
+            .or(self.score_field.as_ref().map(|_| "SCORE_FIELD"))
+            .or(self.payload_field.as_ref().map(|_| "PAYLOAD_FIELD"))
+            .or(["NOFIELDS", "INDEXALL"].into_iter().find(|flag| self.flags.contains(flag)))
             .or_else(|| self.fields.iter().find_map(of_field))
     }
 
@@ -147,8 +174,9 @@ impl Schema {
     pub fn alter(&self, arguments: &[&[u8]]) -> Result<Schema> {
         let added = match arguments {
             [schema, add, added @ ..] if schema.eq_ignore_ascii_case(b"SCHEMA") && add.eq_ignore_ascii_case(b"ADD") => added,
-            [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => return Err(unsupported(format_args!("option {}", quoted(option)))),
-            _ => return Err(Error::syntax("expected SCHEMA ADD")),
+            [option, ..] if option.eq_ignore_ascii_case(b"SKIPINITIALSCAN") => return unknown(&mut Args::new(arguments)),
+            [option, ..] if !option.eq_ignore_ascii_case(b"SCHEMA") => return Err(Error::syntax("ALTER must be followed by SCHEMA")),
+            _ => return Err(Error::syntax("Unknown action passed to ALTER SCHEMA")),
         };
         let fields = parse_fields(&mut Args::new(added), self)?;
         let altered = Schema::from_stored(&[&split_stored(&self.encoded)?, added].concat());
@@ -190,7 +218,13 @@ impl Schema {
     /// The JSONPath of each field, or `None` for an index of hashes. The caller validates them.
     #[doc(hidden)]
     pub fn json_paths(&self) -> Option<impl Iterator<Item = &str>> {
-        self.is_json.then(|| self.fields.iter().map(|field| &*field.identifier))
+        self.is_json.then(|| self.identifiers())
+    }
+
+    /// Every hash field or JSONPath that indexing reads.
+    pub(crate) fn identifiers(&self) -> impl Iterator<Item = &str> {
+        let others = self.score_field.iter().chain(&self.payload_field).chain(self.condition.iter().flat_map(Condition::identifiers));
+        self.fields.iter().map(|field| &field.identifier).chain(others).map(String::as_str)
     }
 
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
@@ -203,7 +237,7 @@ impl Schema {
 
     /// The position of a field, which must have the type `kind` if one is given.
     pub(crate) fn require(&self, name: &[u8], kind: Option<&str>) -> Result<usize> {
-        let position = self.position(name).ok_or_else(|| Error::syntax(format!("unknown field {}", quoted(name))))?;
+        let position = self.position(name).ok_or_else(|| Error::syntax(format!("Unknown field {}", ticked(name))))?;
         match (self.fields[position].kind.name(), kind) {
             (actual, Some(kind)) if actual != kind => Err(Error::syntax(format!("field {} is {actual}, not {kind}", quoted(name)))),
             _ => Ok(position),
@@ -223,6 +257,9 @@ fn split_stored(mut bytes: &[u8]) -> Result<Vec<&[u8]>> {
 }
 
 fn parse_fields(args: &mut Args<'_>, schema: &Schema) -> Result<Vec<Field>> {
+    if args.is_empty() {
+        return Err(Error::syntax("Fields arguments are missing"));
+    }
     let mut fields: Vec<Field> = Vec::new();
     while fields.is_empty() || !args.is_empty() {
         let field = Field::parse(args, schema)?;
@@ -246,11 +283,13 @@ impl Field {
             Some("TEXT") => Kind::Text,
             Some("NUMERIC") => Kind::Numeric,
             Some("GEO") => Kind::Geo,
+            Some("GEOSHAPE") => Kind::Shape { is_spherical: args.one_of(&["FLAT", "SPHERICAL"]) != Some("FLAT") },
             Some(_) if schema.rules == FeatureLevel::V3 => {
                 Kind::Vector(VectorOptions { component_max: LEVEL_3_COMPONENT_MAX, ..VectorOptions::parse(args)? })
             }
             Some(_) => Kind::Vector(VectorOptions::parse(args)?),
-            None => return refuse(args, &format!("field {}: type", quoted(&name))),
+            None if args.is_empty() => return Err(Error::syntax(format!("Field {} does not have a type", ticked(name)))),
+            None => return Err(Error::syntax(format!("Invalid field type for field {}", ticked(name)))),
         };
         let mut field = Field { identifier, name, kind, flags: Vec::new(), weight: 1.0 };
         while field.parse_option(args)? {}
@@ -264,13 +303,10 @@ impl Field {
         if ahead.one_of(&["WEIGHT", "SEPARATOR"]).is_some() && (ahead.keyword("AS") || ahead.one_of(&TYPES).is_some()) {
             return Ok(false);
         }
-        if args.keyword("PHONETIC") {
-            return Err(unsupported("field option 'PHONETIC'"));
-        }
         match &mut self.kind {
             Kind::Tag(options) if args.keyword("SEPARATOR") => match args.bytes("the separator")? {
                 [byte] => options.separator = Some(*byte),
-                _ => return Err(Error::syntax("SEPARATOR must be one byte")),
+                other => return Err(Error::syntax(format!("Tag separator must be a single character. Got {}", ticked(other)))),
             },
             Kind::Tag(options) if args.keyword("CASESENSITIVE") => {
                 options.is_case_sensitive = true;
@@ -281,6 +317,13 @@ impl Field {
                 self.flags.push("INDEXEMPTY");
             }
             Kind::Text if args.keyword("WEIGHT") => self.weight = number(args, "WEIGHT")?,
+            Kind::Text if args.keyword("PHONETIC") => {
+                // As in Redis, the language has no effect.
+                if args.one_of(&["dm:en", "dm:fr", "dm:pt", "dm:es"]).is_none() {
+                    return Err(Error::syntax("Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, dm:pt or dm:es"));
+                }
+                self.flags.push("PHONETIC");
+            }
             Kind::Vector(_) if args.keyword("NOINDEX") => return Err(unsupported("NOINDEX on a VECTOR field")),
             _ => match args.one_of(&["SORTABLE", "UNF", "NOSTEM", "INDEXMISSING", "INDEXEMPTY", "NOINDEX", "WITHSUFFIXTRIE"]) {
                 Some(flag) => self.flags.push(flag),

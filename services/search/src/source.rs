@@ -2,7 +2,7 @@
 
 use crate::Schema;
 use crate::query::partial::check_size;
-use crate::query::row::Cell;
+use crate::query::row::{Cell, EXACT_INTEGER_MAX, format_number};
 use std::borrow::Cow;
 use store::Result;
 
@@ -18,6 +18,11 @@ pub trait Source {
     #[doc(hidden)]
     fn json(&self, _key: &[u8]) -> Option<Box<dyn Json + '_>> {
         None
+    }
+    /// The work units that all [`Json::select`] calls have taken so far.
+    #[doc(hidden)]
+    fn path_units(&self) -> usize {
+        0
     }
     /// The address of a hash field's value, if it has one. It is valid until the key is refreshed or the epoch changes.
     #[doc(hidden)]
@@ -157,12 +162,18 @@ impl<H: Hash> Stored<'_, H> {
 }
 
 fn scalar(value: &dyn JsonValue, format: JsonFormat) -> Cell<Cow<'static, [u8]>> {
-    const EXACT_INTEGER_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
     let mut text = Vec::new();
     match value.kind() {
         JsonKind::Null => return Cell::Missing,
         JsonKind::Bool(flag) => return Cell::flag(flag),
-        JsonKind::Number(number) if format == JsonFormat::FirstTyped && number.abs() < EXACT_INTEGER_MAX => return Cell::Number(number),
+        JsonKind::Number(number) if format == JsonFormat::FirstTyped => {
+            if number.abs() < EXACT_INTEGER_MAX {
+                text = format_number(number).into()
+            } else {
+                value.write(&mut text)
+            }
+            return Cell::Digits(text.into());
+        }
         JsonKind::String(string) => text.extend_from_slice(string),
         _ => value.write(&mut text),
     }

@@ -1,5 +1,7 @@
 //! Tests over an in-memory source. Slices are tiny in test builds, so every query is interrupted often.
 
+mod graphs;
+mod hybrid;
 mod pipelines;
 mod text;
 
@@ -237,30 +239,32 @@ fn errors_name_their_cause() {
         ("@tag:{r*d}", "", "w'pattern'"),
         ("%%aple%", "", "expected '%%'"),
         (&format!("w'{}'", "?".repeat(128)), "", "127 bytes"),
-        ("(apple)=>{$phonetic: true}", "", "attribute 'phonetic'"),
-        ("apple", "ADDSCORES SCORER HAMMING", "scorer 'HAMMING'"),
-        ("@size:[1 2]", "", "unknown field 'size'"),
+        ("(apple)=>{$loud: true}", "", "Invalid attribute 'loud'"),
+        ("apple", "ADDSCORES SCORER BEST", "No such scorer 'BEST'"),
+        ("@size:[1 2]", "", "Unknown field at offset 0 near size"),
         ("@tag:red", "", "TAG field"),
         ("@weight:[nan 1]", "", "'nan' is not a number"),
-        ("$nothing", "", "parameter 'nothing'"),
-        ("*=>[KNN 1 @v $ten]", "", "2 bytes, but DIM 2 needs 8"),
+        ("$nothing", "", "No such parameter `nothing`"),
+        ("*=>[KNN 1 @v $ten]", "", "blob size (2) does not match index's expected size (8)"),
         ("*=>[KNN 1 @tag $v]", "", "TAG, not VECTOR"),
         (&"(".repeat(100_000), "", "nesting"),
         (&"a ".repeat(5000), "", "4096 clauses"),
         ("*", "WITHSCHEMA", "'WITHSCHEMA' is not supported"),
-        ("*", "GROUPBY 0 REDUCE COLLECT 1 @tag", "'COLLECT' is not supported"),
-        ("*", "GROUPBY 0 SORTBY 1 @tag", "preceding GROUPBY"),
+        ("*", "GROUPBY 0 REDUCE COLLECT 1 @tag", "No such reducer: 'COLLECT'"),
+        ("*", "GROUPBY 0 SORTBY 1 @tag", "`tag` not loaded nor in pipeline"),
     ] {
         let error = shop.show(Verb::Aggregate, query, options);
         assert!(error.contains(expected), "{error}");
     }
     for (definition, expected) in [
         ("i LANGUAGE klingon SCHEMA a TAG", "'klingon' is not supported"),
-        ("i SCHEMA a GEOSHAPE", "'GEOSHAPE' is not supported"),
-        ("i SCHEMA a TEXT PHONETIC dm:en", "'PHONETIC' is not supported"),
+        ("i SCHEMA a CIRCLE", "Invalid field type for field `a`"),
+        ("i TEMPORARY 5 SCHEMA a TEXT", "'TEMPORARY' is not supported"),
+        ("i FILTER @a== SCHEMA a TEXT", "expected an operand"),
+        ("i SCHEMA a TEXT PHONETIC dm:de", "Matcher Format"),
         ("i SCHEMA a TAG a TEXT", "Duplicate field"),
         ("i SCHEMA a VECTOR FLAT 2 TYPE INT4", "'INT4' is not supported"),
-        ("i SCHEMA a VECTOR HNSW 2 DIM 4", "needs TYPE"),
+        ("i SCHEMA a VECTOR HNSW 2 DIM 4", "without specifying TYPE"),
     ] {
         let error = Schema::parse(&words(definition)).unwrap_err();
         assert!(error.message.contains(expected), "{error}");
@@ -280,7 +284,16 @@ fn the_stored_definition_keeps_its_format() {
 #[test]
 fn level_3_refuses_what_its_release_does() {
     let vector = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC L2";
-    for definition in ["ON JSON SCHEMA $.a TAG", "LANGUAGE english SCHEMA a TEXT", "STOPWORDS 1 x SCHEMA a TEXT", "SCHEMA a GEO", vector] {
+    for definition in ["ON JSON SCHEMA $.a TAG", "LANGUAGE english SCHEMA a TEXT", "STOPWORDS 1 x SCHEMA a TEXT", "SCHEMA a GEO", vector]
+        .into_iter()
+        .chain([
+            "SCHEMA a GEOSHAPE",
+            "FILTER 1 SCHEMA a TAG",
+            "SCORE_FIELD s SCHEMA a TAG",
+            "NOFIELDS SCHEMA a TAG",
+            "SCHEMA a TEXT PHONETIC dm:en",
+        ])
+    {
         assert_eq!(Schema::parse_at(FeatureLevel::V3, &words(&format!("i {definition}"))).unwrap_err().code, "UPGRADE", "{definition}");
     }
     let shop = Fixture::shop();
@@ -315,7 +328,7 @@ fn circles_match_by_distance() {
         ("@at:[2.3522 48.8566 214 MI]", "", "2 london paris"),
         ("@at:[-179.9 -17 22000 m]", "", "1 fiji"),
         ("*", "GEOFILTER at 0 0 inf ft", "3 fiji london paris"),
-        ("@at:[0 0 1 au]", "", "ERR unit 'au' is not supported"),
+        ("@at:[0 0 1 au]", "", "ERR Invalid GeoFilter unit: expected m, km, mi or ft"),
     ] {
         assert_eq!(cities.show(Verb::Search, query, &format!("NOCONTENT {options}")), expected, "{query}");
     }
@@ -360,7 +373,7 @@ fn splice<T: Copy>(rng: &mut Rng, a: &[T], b: &[T]) -> Vec<T> {
 fn mutated_requests_never_panic() {
     let (shop, mut rng, mut answered) = (Fixture::shop(), Rng(1), 0);
     let definition = words(
-        "i ON JSON STOPWORDS 1 x LANGUAGE german PREFIX 1 p SCHEMA g GEO NOINDEX a AS b TAG SEPARATOR ; t TEXT WEIGHT 2 v VECTOR HNSW 8 M 4 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP",
+        "i ON JSON FILTER @b>1 SCORE_FIELD s STOPWORDS 1 x LANGUAGE german PREFIX 1 p SCHEMA g GEO NOINDEX a AS b TAG SEPARATOR ; t TEXT WEIGHT 2 v VECTOR HNSW 8 M 4 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP",
     );
     for _ in 0..5000 {
         let [a, b] = [(); 2].map(|()| FILTERS[rng.below(FILTERS.len())].0.as_bytes());

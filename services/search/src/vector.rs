@@ -122,6 +122,8 @@ pub(crate) struct VectorOptions {
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
     pub(crate) is_hnsw: bool,
+    /// Whether it was defined as `SVS-VAMANA`.
+    pub(crate) is_vamana: bool,
     /// Links per node in the upper layers. The base layer has twice as many.
     pub(crate) m: usize,
     pub(crate) ef_construction: usize,
@@ -131,17 +133,30 @@ pub(crate) struct VectorOptions {
 }
 
 impl VectorOptions {
-    /// Parses `FLAT|HNSW count attribute value ...`.
+    /// Parses `FLAT|HNSW|SVS-VAMANA count attribute value ...`. The last is served by an HNSW graph of the same degree.
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<VectorOptions> {
-        let Some(algorithm) = args.one_of(&["FLAT", "HNSW"]) else { return refuse(args, "vector algorithm") };
-        let is_hnsw = algorithm == "HNSW";
+        let Some(algorithm) = args.one_of(&["FLAT", "HNSW", "SVS-VAMANA"]) else { return refuse(args, "vector algorithm") };
+        let (is_hnsw, is_vamana) = (algorithm != "FLAT", algorithm == "SVS-VAMANA");
+        let own: &[&str] = match algorithm {
+            "FLAT" => &[],
+            "HNSW" => &["M", "EF_CONSTRUCTION", "EF_RUNTIME", "EPSILON"],
+            _ => &[
+                "GRAPH_MAX_DEGREE",
+                "CONSTRUCTION_WINDOW_SIZE",
+                "SEARCH_WINDOW_SIZE",
+                "EPSILON",
+                "COMPRESSION",
+                "TRAINING_THRESHOLD",
+                "REDUCE",
+            ],
+        };
         let attributes = counted(args, algorithm, 32)?;
         let args = &mut Args::new(&attributes);
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 64, 0.01);
         while !args.is_empty() {
             let common = args.one_of(&["TYPE", "DIM", "DISTANCE_METRIC", "INITIAL_CAP", "BLOCK_SIZE"]);
-            match common.or_else(|| args.one_of(if is_hnsw { &["M", "EF_CONSTRUCTION", "EF_RUNTIME", "EPSILON"] } else { &[] })) {
+            match common.or_else(|| args.one_of(own)) {
                 Some("TYPE") => match Element::ALL.into_iter().find(|element| args.keyword(element.name())) {
                     None => return refuse(args, "vector type"),
                     found => element = found,
@@ -154,22 +169,48 @@ impl VectorOptions {
                     }
                 }
                 Some("M") => m = integer(args, "M", 2..=128)?,
-                Some("EF_CONSTRUCTION") => ef_construction = integer(args, "EF_CONSTRUCTION", 1..=1024)?,
-                Some("EF_RUNTIME") => ef_runtime = integer(args, "EF_RUNTIME", 1..=EF_RUNTIME_MAX)?,
+                Some(name @ "GRAPH_MAX_DEGREE") => m = integer(args, name, 4..=256)? / 2,
+                Some(name @ ("EF_CONSTRUCTION" | "CONSTRUCTION_WINDOW_SIZE")) => ef_construction = integer(args, name, 1..=1024)?,
+                Some(name @ "COMPRESSION") => _ = args.bytes(name)?,
+                Some(name @ ("EF_RUNTIME" | "SEARCH_WINDOW_SIZE")) => ef_runtime = integer(args, name, 1..=EF_RUNTIME_MAX)?,
                 Some("EPSILON") => epsilon = number(args, "EPSILON")?,
                 Some(hint) => _ = args.unsigned(hint)?,
                 None => return refuse(args, &format!("{algorithm} attribute")),
             }
         }
         let (Some(element), Some(dimensions), Some(metric)) = (element, dimensions, metric) else {
-            return Err(Error::syntax("a VECTOR field needs TYPE, DIM and DISTANCE_METRIC"));
+            let missing = if element.is_none() { "TYPE" } else { dimensions.map_or("DIM", |_| "DISTANCE_METRIC") };
+            return Err(Error::syntax(format!(
+                "Missing mandatory parameter: cannot create {algorithm} index without specifying {missing} argument"
+            )));
         };
-        Ok(VectorOptions { element, component_max: f32::MAX, dimensions, metric, is_hnsw, m, ef_construction, ef_runtime, epsilon })
+        Ok(VectorOptions {
+            element,
+            component_max: f32::MAX,
+            dimensions,
+            metric,
+            is_hnsw,
+            is_vamana,
+            m,
+            ef_construction,
+            ef_runtime,
+            epsilon,
+        })
     }
 
     /// The length of a vector in a hash or a query.
     pub(crate) fn bytes(&self) -> usize {
         self.dimensions * self.element.bytes()
+    }
+
+    /// Like [`VectorOptions::decode`], for the vector of a query.
+    pub(crate) fn decode_query(&self, bytes: &[u8]) -> Result<Box<[f32]>> {
+        let (actual, expected) = (bytes.len(), self.bytes());
+        if actual != expected {
+            let why = format!("query vector blob size ({actual}) does not match index's expected size ({expected}).");
+            return Err(Error::syntax(format!("Error parsing vector similarity query: {why}")));
+        }
+        self.decode(bytes).map(|(vector, _)| vector)
     }
 
     /// Decodes and normalizes little-endian components. Also returns the result of [`VectorOptions::normalize`].

@@ -39,6 +39,7 @@ pub mod sorted_sets;
 pub mod spec;
 pub mod streams;
 pub mod strings;
+mod suggestions;
 pub mod syntax;
 pub mod table;
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl<'a> Call<'a, '_> {
     }
 
     /// Opens the sorted set for writing. Replies with an error and returns `None` if the key has another type.
-    fn open_sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Option<SortedSetEdit<'s, 'a>> {
+    pub(super) fn open_sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Option<SortedSetEdit<'s, 'a>> {
         let opened = SortedSetEdit::open(shard, self.db, &self.key, self.now).ok();
         if opened.is_none() {
             self.reply.error(errors::WRONG_TYPE);

@@ -130,3 +130,8 @@ fn geospatial() {
 fn json() {
     script::check(include_str!("scripts/json.script"));
 }
+
+#[test]
+fn suggestions() {
+    script::check(include_str!("scripts/suggestions.script"));
+}

@@ -1,8 +1,8 @@
-//! The index definitions and aliases, which all cores share and which are persisted as system records.
+//! The index definitions, aliases, synonyms and dictionaries, which all cores share and which are persisted as system records.
 
 use crate::records::SystemRecordError;
 use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
-use search::{Error, Schema};
+use search::{Error, Lexicon, Schema};
 use shards::Db;
 use shards::system::Records;
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) const RECORD_PREFIX: &[u8] = b"index/";
 /// The start of an alias's record name. It extends [`RECORD_PREFIX`].
 const ALIAS_PREFIX: &[u8] = b"index/alias/";
+/// The start of the record of an index's synonyms. With an empty index name, it has the namespace's dictionaries.
+const LEXICON_PREFIX: &[u8] = b"index/words/";
 /// Aliases in one namespace.
 const ALIASES_MAX: usize = 256;
 
@@ -21,6 +23,7 @@ const ALIASES_MAX: usize = 256;
 pub struct Catalog {
     indexes: BTreeMap<(Db, Vec<u8>), Arc<Schema>>,
     aliases: BTreeMap<(Db, Vec<u8>), Vec<u8>>,
+    lexicons: BTreeMap<(Db, Vec<u8>), Arc<Lexicon>>,
 }
 
 /// Clients match these words.
@@ -59,9 +62,10 @@ impl Catalog {
         self.indexes.insert((db, schema.name().into()), Arc::new(schema));
     }
 
-    /// Removes an index and its aliases.
+    /// Removes an index, its aliases and its synonyms.
     pub fn remove(&mut self, db: Db, name: &str) {
         self.indexes.remove(&(db, name.into()));
+        self.lexicons.remove(&(db, name.into()));
         self.aliases.retain(|(other, _), target| (*other, &**target) != (db, name.as_bytes()));
     }
 
@@ -82,7 +86,25 @@ impl Catalog {
         self.aliases.remove(&(db, alias.into()));
     }
 
+    /// The synonyms of an index or, given an empty name, the dictionaries.
+    pub fn lexicon(&self, db: Db, index: &str) -> Option<&Arc<Lexicon>> {
+        self.lexicons.get(&(db, index.into()))
+    }
+
+    /// Changes nothing if `change` fails.
+    pub fn change_lexicon<T>(&mut self, db: Db, index: &str, change: impl FnOnce(&mut Lexicon) -> Result<T, Error>) -> Result<T, Error> {
+        let mut lexicon = self.lexicon(db, index).map(|known| Lexicon::clone(known)).unwrap_or_default();
+        let result = change(&mut lexicon)?;
+        if lexicon.is_empty() {
+            self.lexicons.remove(&(db, index.into()));
+        } else {
+            self.lexicons.insert((db, index.into()), Arc::new(lexicon));
+        }
+        Ok(result)
+    }
+
     pub fn clear(&mut self, db: Db) {
+        self.lexicons.retain(|(other, _), _| *other != db);
         self.indexes.retain(|(other, _), _| *other != db);
         self.aliases.retain(|(other, _), _| *other != db);
     }
@@ -93,21 +115,26 @@ impl Catalog {
             ([prefix, format!("{}/", db.0).as_bytes(), name].concat(), value.into())
         };
         let indexes = self.indexes.iter().map(move |(key, schema)| record(RECORD_PREFIX, key, schema.encoded()));
-        indexes.chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
+        let lexicons = self.lexicons.iter().map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
+        indexes.chain(lexicons).chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }
 
-    /// Reads the definitions and aliases among `stored`, whose version bytes the caller has checked.
+    /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.
     pub fn from_records(stored: &Records) -> Result<Catalog, SystemRecordError> {
         let mut catalog = Catalog::default();
         for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(RECORD_PREFIX)) {
             let invalid = |why: String| SystemRecordError::Invalid(record.clone(), why);
-            let alias = record.strip_prefix(ALIAS_PREFIX);
-            let mut parts = alias.unwrap_or(&record[RECORD_PREFIX.len()..]).splitn(2, |byte| *byte == b'/');
+            let (alias, lexicon) = (record.strip_prefix(ALIAS_PREFIX), record.strip_prefix(LEXICON_PREFIX));
+            let mut parts = alias.or(lexicon).unwrap_or(&record[RECORD_PREFIX.len()..]).splitn(2, |byte| *byte == b'/');
             let db = parts.next().and_then(|number| str::from_utf8(number).ok()?.parse().ok());
             let db = Db(db.ok_or_else(|| invalid("invalid database number".into()))?);
-            match alias {
-                Some(_) => catalog.set_alias(db, parts.next().unwrap_or_default(), &value[1..]),
-                None => Schema::decode(&value[1..]).and_then(|schema| catalog.insert(db, schema)),
+            let name = parts.next().unwrap_or_default();
+            match (alias, lexicon) {
+                (Some(_), _) => catalog.set_alias(db, name, &value[1..]),
+                (_, Some(_)) => {
+                    Lexicon::decode(&value[1..]).map(|lexicon| _ = catalog.lexicons.insert((db, name.into()), Arc::new(lexicon)))
+                }
+                _ => Schema::decode(&value[1..]).and_then(|schema| catalog.insert(db, schema)),
             }
             .map_err(|error| invalid(error.message))?;
         }

@@ -8,9 +8,9 @@ use auth::User;
 use base::request::Request;
 use netio::Kernel;
 use persistence::records::catalog::Catalog;
-use search::{Error, Result, Schema};
+use search::{Error, Result, Schema, Value};
 use shards::Db;
-use shards::stores::Access;
+use shards::stores::{Access, write_value};
 use shards::wal::FeatureLevel;
 use shards::wire::Reply;
 use std::sync::Arc;
@@ -71,26 +71,43 @@ pub(super) fn remove_alias<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
 /// Drops an index in this group, which is the first of a sharded cluster.
 pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, db: Db, schema: &Schema) {
     ctx.shared().catalog.change(|catalog| catalog.remove(db, schema.name()));
-    commit(ctx);
+    commit(ctx, Value::Ok);
+}
+
+/// `FT.CONFIG SET`, for programs that set what is already the case.
+pub(super) fn confirm_setting(name: &[u8], value: &[u8]) -> Result<()> {
+    match search::settings().into_iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name)) {
+        Some((_, fixed)) if fixed.as_bytes().eq_ignore_ascii_case(value) => Ok(()),
+        Some((name, fixed)) => Err(Error::syntax(format!("changing {name} is not supported; it is {fixed}"))),
+        None => Err(Error::syntax(format!("Invalid option: '{}' is not supported", name[..name.len().min(64)].escape_ascii()))),
+    }
 }
 
 /// Changes the catalog, or has the first group of a sharded cluster run the request. `apply` must change nothing if it fails.
 fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, apply: impl FnOnce(&mut Catalog) -> Result<()>) -> Result<()> {
+    change_with_reply(ctx, request, |catalog| apply(catalog).map(|()| Value::Ok))
+}
+
+pub(super) fn change_with_reply<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    request: &Request,
+    apply: impl FnOnce(&mut Catalog) -> Result<Value>,
+) -> Result<()> {
     if ctx.spans_groups() {
         let (client, request) = (ctx.client(request), request.clone());
         ctx.reply_from_task(move |network, _| async move {
             client.define(&network, request.proto, &request.args().iter_from(0).collect::<Vec<_>>()).await
         });
     } else {
-        ctx.shared().catalog.change(apply)?;
-        commit(ctx);
+        let value = ctx.shared().catalog.change(apply)?;
+        commit(ctx, value);
     }
     Ok(())
 }
 
 /// Replies once the system records are durable.
-fn commit<K: Kernel>(ctx: &mut CommandContext<'_, K>) {
-    ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
+fn commit<K: Kernel>(ctx: &mut CommandContext<'_, K>, value: Value) {
+    ctx.scatter(ShardQuery::Users, Box::new(move |_, _, reply| write_value(&value, reply)));
 }
 
 pub(super) fn require_write_access(user: &Option<Arc<User>>, request: &Request, schema: &Schema) -> Result<()> {

@@ -2,6 +2,8 @@
 //!
 //! A ranked query takes two rounds. The first collects the statistics from which every shard then computes the same scores.
 
+use super::replies::Timing;
+use super::words::DICTIONARIES;
 use super::{covers, definitions, replies, restricted_user};
 use crate::commands::{CommandContext, GatherCallback};
 use crate::indexes::cursors::{Opening, Owner};
@@ -11,9 +13,10 @@ use crate::shared_state::SharedState;
 use base::request::Request;
 use netio::Kernel;
 use persistence::records::catalog::unknown_index;
-use search::{Args, Error, KeyFilter, Partial, Partitions, Plan, Result, Schema, Verb};
+use search::{Args, Error, Form, KeyFilter, Lexicon, Partial, Partitions, Plan, Result, Schema, Verb};
 use shards::share::Tenant;
 use shards::stores::{Access, write_value};
+use shards::wal::FeatureLevel;
 use shards::wire::{Proto, Reply};
 use std::sync::Arc;
 
@@ -25,11 +28,56 @@ pub(super) fn start<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         Verb::Info => Error::new("Unknown", "index name"),
         _ => error,
     })?;
-    let plan = Plan::parse(schema, verb, &args[1..])?;
+    let plan = Plan::parse_with(schema.clone(), lexicon(ctx, request, schema.name()), verb, &args[1..])?;
     if verb == Verb::Drop {
         definitions::require_write_access(&restricted_user(ctx), request, &plan.schema)?;
     }
     run(ctx, request, plan)
+}
+
+pub(super) fn explain<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<String> {
+    parse(ctx, request, args[0], "SEARCH", &args[1..])?.explain()
+}
+
+pub(super) fn hybrid<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+    let plan = parse(ctx, request, args[0], "HYBRID", &args[1..])?;
+    run(ctx, request, plan)
+}
+
+/// `FT.PROFILE index SEARCH|AGGREGATE|HYBRID [LIMITED] QUERY ...`
+pub(super) fn profile<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+    let head = &mut Args::new(&args[1..]);
+    let kind = head.one_of(&["SEARCH", "AGGREGATE", "HYBRID"]).ok_or(Error::syntax("No `SEARCH`, `AGGREGATE`, or `HYBRID` provided"))?;
+    let start = 3 + usize::from(head.keyword("LIMITED"));
+    if !head.keyword("QUERY") {
+        return Err(Error::syntax("The QUERY keyword is expected"));
+    }
+    ctx.shared().feature_level().require(FeatureLevel::V4, "FT.PROFILE")?;
+    let mut plan = parse(ctx, request, args[0], kind, &args[start..])?;
+    if plan.paging.is_some() {
+        return Err(Error::syntax("FT.PROFILE does not support cursor"));
+    }
+    plan.is_profiled = true;
+    run(ctx, request, plan)
+}
+
+pub(super) fn spellcheck<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
+    let plan = Plan::parse_spellcheck(find(ctx, request, args[0])?, lexicon(ctx, request, DICTIONARIES).unwrap_or_default(), &args[1..])?;
+    run(ctx, request, plan)
+}
+
+/// Parses the arguments that follow the index name in `FT.SEARCH`, `FT.AGGREGATE` or `FT.HYBRID`.
+fn parse<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, index: &[u8], kind: &str, args: &[&[u8]]) -> Result<Plan> {
+    let schema = find(ctx, request, index)?;
+    let synonyms = lexicon(ctx, request, schema.name());
+    match kind {
+        "HYBRID" => Plan::parse_hybrid(schema, synonyms, args),
+        _ => Plan::parse_with(schema, synonyms, if kind == "SEARCH" { Verb::Search } else { Verb::Aggregate }, args),
+    }
+}
+
+fn lexicon<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request, index: &str) -> Option<Arc<Lexicon>> {
+    ctx.shared().catalog.get().lexicon(request.db, index).cloned()
 }
 
 pub(super) fn tag_values<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
@@ -88,29 +136,31 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan
     } else if plan.verb == Verb::Drop && !plan.deletes_documents {
         definitions::remove(ctx, request.db, &plan.schema);
     } else if let Some(first) = plan.corpus_plan() {
-        run_on_cores(ctx, request, first, Some(plan));
+        run_on_cores(ctx, request, first, Some(plan), Timing::default());
     } else {
-        run_on_cores(ctx, request, plan, None);
+        run_on_cores(ctx, request, plan, None, Timing::default());
     }
     Ok(())
 }
 
-fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, plan: Plan) {
+fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, mut plan: Plan) {
     let (client, mut opening) = (ctx.client(&request), opening(ctx, &request, &plan));
     ctx.reply_from_task(move |network, shared| async move {
         let (mut args, mut out, started_ns) = (Vec::from_iter(request.args().iter_from(0)), Vec::new(), network.now_ns());
         // An alias may change while the groups are asked.
-        args[1] = plan.schema.name().as_bytes();
+        let schema = plan.schema.clone();
+        args[1] = schema.name().as_bytes();
         let merged = match plan.verb {
             Verb::Drop if !plan.deletes_documents => Ok(Partial::default()),
-            _ => fanout::run(&network, &shared.groups, &client, &plan, &args).await,
+            _ => fanout::run(&network, &shared.groups, &client, &mut plan, &args).await,
         };
         if plan.verb == Verb::Drop && merged.is_ok() {
             return client.define(&network, request.proto, &args[..2]).await;
         }
-        opening.iter_mut().for_each(|opening| opening.at.0 += network.now_ns().saturating_sub(started_ns));
+        let timing = Timing { total_ns: network.now_ns().saturating_sub(started_ns), cores: Vec::new() };
+        opening.iter_mut().for_each(|opening| opening.at.0 += timing.total_ns);
         let reply = &mut Reply::new(&mut out, request.proto);
-        if let Err(error) = merged.and_then(|merged| Ok(write_result(&shared, &plan, merged, opening, reply)?)) {
+        if let Err(error) = merged.and_then(|merged| Ok(write_result(&shared, &plan, merged, opening, &timing, reply)?)) {
             reply.error(&error.to_string());
         }
         Ok(out)
@@ -118,14 +168,15 @@ fn run_on_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, p
 }
 
 /// If `next` is given, `plan` collects its statistics.
-fn run_on_cores<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan, next: Option<Plan>) {
+fn run_on_cores<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Plan, next: Option<Plan>, timing: Timing) {
     let (command, db) = (request.command, request.db);
     let reader = restricted_user(ctx).filter(|user| plan.verb != Verb::Drop && !covers(user, request, &plan.schema, Access::Read));
+    let address = reader.as_ref().map_or(0, |user| Arc::as_ptr(user).addr());
     let readable = reader.map(|user| -> KeyFilter { Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read)) });
-    let query = Arc::new(IndexQuery { request: request.clone(), plan: Arc::new(plan), readable });
+    let query = Arc::new(IndexQuery { request: request.clone(), plan: Arc::new(plan), readable, reader: address });
     let sent = ShardQuery::Index(query.clone());
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
-        if let Err(error) = gather(ctx, &query, next, responses, reply) {
+        if let Err(error) = gather(ctx, &query, next, timing, responses, reply) {
             reply.error(&error.to_string());
         }
     });
@@ -136,20 +187,24 @@ fn gather<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     query: &IndexQuery,
     next: Option<Plan>,
+    mut timing: Timing,
     responses: Vec<ShardResponse>,
     reply: &mut Reply<'_>,
 ) -> Result<()> {
     let IndexQuery { request, plan, .. } = query;
     let (mut merged, mut outcome, mut total_ns) = (Partial::default(), Ok(()), 0);
-    for response in responses {
+    timing.cores.resize(responses.len(), (0, 0));
+    for (response, core) in responses.into_iter().zip(&mut timing.cores) {
         let ShardResponse::Index { result, busy_ns } = response else { unreachable!("the query was for an index") };
         total_ns += busy_ns;
+        *core = (core.0 + busy_ns, result.as_ref().as_ref().map_or(0, Partial::matches));
         outcome = outcome.and(*result).and_then(|partial| merged.merge(plan, partial));
     }
     ctx.count_deferred(request, total_ns, outcome.is_err());
     outcome?;
+    timing.total_ns += total_ns;
     match (plan.verb, next) {
-        (_, Some(next)) => run_on_cores(ctx, request, next.with_corpus(&merged), None),
+        (_, Some(next)) => run_on_cores(ctx, request, next.with_corpus(&merged), None, timing),
         _ if plan.partial.is_some() => reply.bulk(&merged.encode()),
         (verb, _) if verb != Verb::Info && merged.partitions != Partitions::ALL => {
             reply.error("TRYAGAIN some partitions have moved to another group")
@@ -157,20 +212,31 @@ fn gather<K: Kernel>(
         (Verb::Drop, _) => definitions::remove(ctx, request.db, &plan.schema),
         _ => {
             let opening = opening(ctx, request, plan);
-            write_result(ctx.shared(), plan, merged, opening, reply)?;
+            write_result(ctx.shared(), plan, merged, opening, &timing, reply)?;
         }
     }
     Ok(())
 }
 
-fn write_result(shared: &SharedState, plan: &Plan, merged: Partial, opening: Option<Opening>, reply: &mut Reply<'_>) -> Result<()> {
+fn write_result(
+    shared: &SharedState,
+    plan: &Plan,
+    merged: Partial,
+    opening: Option<Opening>,
+    timing: &Timing,
+    reply: &mut Reply<'_>,
+) -> Result<()> {
     if plan.verb == Verb::Info {
         write_value(&search::describe(&plan.schema, merged, reply.proto() == Proto::Resp3), reply);
     } else if let Some(opening) = opening {
         let (page, next) = shared.cursors.open(&shared.shares.cursor_bytes, opening, merged.into_page(plan)?)?;
         replies::write_cursor_page(&page, next, reply);
+    } else if plan.form == Form::Corrections {
+        replies::write_corrections(&merged.into_corrections(plan), reply);
+    } else if plan.is_profiled {
+        replies::write_profile(plan, &merged.into_page(plan)?, timing, &plan.explain()?, reply);
     } else {
-        replies::write_page(plan, &merged.into_page(plan)?, reply);
+        replies::write_page(plan, &merged.into_page(plan)?, timing, reply);
     }
     Ok(())
 }

@@ -47,6 +47,10 @@ impl<K: Kernel> Core<K> {
     /// Brings the indexes up to date with the catalog and the shard, runs `step`, and ends the query slice that it returns.
     pub(crate) fn run_index_slice(&mut self, step: impl FnOnce(&mut Context<'_, K>) -> Option<Slice>) {
         let (mut indexes, is_loading, now) = (std::mem::take(&mut self.indexes), self.is_loading(), self.now_ms());
+        if !indexes.has_catalog(&self.shared.catalog) {
+            let catalog = self.shared.catalog.get();
+            self.shared.cursors.close(|db, name| catalog.get(db, name.as_bytes()).is_none());
+        }
         let orphans = indexes.sync(&self.shared.catalog, is_loading, &mut self.executor.shard, self.shared.key_seed, now);
         let Executor { shard, settings, quotas, .. } = &self.executor;
         indexes.limit_backfills(settings, || self.publish_memory_usage(), |db| quotas.excess_bytes(shard, db, None));

@@ -5,6 +5,7 @@ use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use base::request::Request;
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Db;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
@@ -27,6 +28,20 @@ impl StoreErasure<'_> {
         let erasure =
             || StoreErasure { db: request.db, prefix: args.get(0), may_write_all_keys: args.get(1) == [1], position: args.get(2) };
         (properties_of(request.command).action == Action::Namespace(NamespaceAction::Erase)).then(erasure)
+    }
+}
+
+impl Erased {
+    /// The released struct has no place for the number of JSON documents.
+    fn into_response(self, documents: u64) -> ShardResponse {
+        ShardResponse::Counts([self.core.0.into(), self.next.0, self.bytes, self.held, documents].into_iter().chain(self.keys).collect())
+    }
+
+    /// Also returns the number of JSON documents.
+    pub(crate) fn of(response: &ShardResponse) -> Option<(Erased, u64)> {
+        let ShardResponse::Counts(counts) = response else { return None };
+        let (&[core, next, bytes, held, documents], keys) = counts.split_first_chunk()?;
+        Some((Erased { core: CoreId(core as u16), next: Cursor(next), keys: keys.try_into().ok()?, bytes, held }, documents))
     }
 }
 
@@ -56,21 +71,21 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Scans the next slice of a namespace and deletes the keys with this prefix.
-    pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
-        let (now, mut until) = (self.now_ms(), Lsn(0));
+    pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> ShardResponse {
+        let (now, mut until, mut documents) = (self.now_ms(), Lsn(0), 0);
         let (mut erased, found) = Erased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
         for (key, kind) in found {
             if self.executor.holds.is_held(db, &key) {
                 erased.held += 1;
                 continue;
             }
-            erased.count(&self.executor.shard, db, &key, kind, now);
+            erased.count(&mut documents, &self.executor.shard, (db, &key), kind, now);
             self.executor.run_internal(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
         }
         self.executor.depends = until;
-        erased
+        erased.into_response(documents)
     }
 
     /// Erases a slice of a namespace's versioned stores. The response waits for the commit.

@@ -36,6 +36,8 @@ pub(crate) struct Vectors {
     field: String,
     nodes: Slots<Node>,
     len: u64,
+    /// The most vectors that one document has had.
+    width: usize,
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
@@ -92,6 +94,7 @@ impl Vectors {
             field: field.to_owned(),
             nodes: Slots::new(),
             len: 0,
+            width: 1,
             by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX],
             pending: RoaringBitmap::new(),
             unlinked: RoaringBitmap::new(),
@@ -108,6 +111,11 @@ impl Vectors {
         let all = self.vector(lookup, id)?;
         let each = all.bytes.chunks(if matches!(storage, Storage::Copy(_)) { size_of_val(query) } else { all.bytes.len() });
         each.map(|bytes| Encoded { bytes, ..all }.distance(self.options.metric, query)).reduce(f32::min)
+    }
+
+    /// The work units of [`Vectors::distance`].
+    pub(crate) fn cost(&self) -> usize {
+        self.width * self.options.cost()
     }
 
     pub(super) fn pending(&self) -> &RoaringBitmap {
@@ -128,6 +136,7 @@ impl Vectors {
             return;
         }
         self.remove(id);
+        self.width = self.width.max(new.components.len() / self.options.dimensions);
         let top = self.draw_top_layer(id);
         self.node_bytes += vector.bytes() + self.link_bytes(top);
         if self.options.is_hnsw {

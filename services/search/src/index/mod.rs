@@ -10,6 +10,7 @@ mod retries;
 mod slots;
 pub(crate) mod terms;
 pub(crate) mod vectors;
+pub(crate) mod visibility;
 
 use crate::geo::Point;
 use crate::info::Stats;
@@ -27,6 +28,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use terms::Terms;
 use vectors::{Lookup, NewVector};
+use visibility::Visibilities;
 
 pub(crate) type DocId = u32;
 
@@ -37,6 +39,7 @@ pub(crate) type Ordered = BTreeSet<(u64, DocId)>;
 const ORDERED_ENTRY_BYTES: usize = 32;
 /// The work units of updating one posting or tree.
 const UPDATE_UNITS: usize = 8;
+const POSTPONED_BYTES_MAX: usize = 1 << 20;
 const SCRATCH_BYTES_KEPT: usize = 4096;
 
 /// The documents of one shard, with a search structure per field.
@@ -48,6 +51,7 @@ pub struct Index {
     fields: Vec<FieldIndex>,
     expiries: Ordered,
     retries: Retries,
+    pub(crate) visibilities: Visibilities,
     /// The partitions left to backfill, each with its scan cursor.
     backfill: VecDeque<(u8, u32)>,
     /// The documents of replaced partitions, which must be rechecked.
@@ -87,9 +91,9 @@ impl Index {
     /// An index whose backfill has yet to run. `seed` must be secret.
     pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
         let fields = schema.fields.iter().map(|field| match field.kind {
-            Kind::Text if !field.has("NOSTEM") => FieldIndex::Terms(Terms::new(schema.language)),
-            Kind::Text | Kind::Tag(_) => FieldIndex::Terms(Terms::new(Language::NONE)),
-            Kind::Numeric | Kind::Geo => FieldIndex::Numbers(Ordered::new()),
+            Kind::Text if !field.has("NOSTEM") => FieldIndex::Terms(Terms::new(schema.language, field.has("PHONETIC"))),
+            Kind::Text | Kind::Tag(_) => FieldIndex::Terms(Terms::new(Language::NONE, field.has("PHONETIC"))),
+            Kind::Numeric | Kind::Geo | Kind::Shape { .. } => FieldIndex::Numbers(Ordered::new()),
             Kind::Vector(options) => FieldIndex::Vectors(Box::new(Vectors::new(&field.identifier, options))),
         });
         Index {
@@ -98,6 +102,7 @@ impl Index {
             documents: Documents::new(seed),
             expiries: Ordered::new(),
             retries: Retries::default(),
+            visibilities: Visibilities::default(),
             backfill: (0..=u8::MAX).map(|partition| (partition, 0)).collect(),
             stale: RoaringBitmap::new(),
             failures: 0,
@@ -119,34 +124,52 @@ impl Index {
         let known = self.documents.find(key);
         let mut cells = std::mem::take(&mut self.scratch);
         let mut units = UPDATE_UNITS * (self.fields.len() + known.map_or(0, |id| self.documents[id].cost()));
-        let mut retry_at = None;
-        let read = source::load(source, &self.schema, key).and_then(|stored| match extract::read(&self.schema, key, &stored, &mut cells) {
-            Ok(extracted) => Some(extracted),
-            Err(error) => {
-                if let Stored::Hash(hash) = stored {
-                    retry_at = self.schema.fields.iter().filter_map(|field| hash.field(field.identifier.as_bytes())?.1).min();
-                }
+        let (mut retry_at, old, units_before) = (None, known.map(|id| &self.documents[id]), source.path_units());
+        let read = source::load(source, &self.schema, key).and_then(|stored| {
+            let is_wanted = self.schema.condition.as_ref().map_or(Ok(true), |condition| condition.accepts(key, &stored, &mut units));
+            let read =
+                is_wanted.and_then(|is_wanted| is_wanted.then(|| extract::read(&self.schema, key, &stored, old, &mut cells)).transpose());
+            if let (Stored::Hash(hash), Err(_) | Ok(None)) = (&stored, &read) {
+                retry_at = self.schema.identifiers().filter_map(|name| hash.field(name.as_bytes())?.1).min();
+            }
+            read.unwrap_or_else(|error| {
                 self.failures += 1;
                 self.last_failure = (key.len() <= NAME_BYTES_MAX).then(|| (key.to_vec(), error.message));
                 None
-            }
+            })
         });
+        units += source.path_units() - units_before;
         self.retries.set(key, retry_at);
+        let old_length = old.map(|document| document.length);
         if let Some(Extracted { partition, vectors, expires_at, length }) = read {
             units +=
                 (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&*vector.components)).sum::<usize>()) / UNIT_BYTES;
             let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
             self.reindex(source, id, &cells, vectors, expires_at);
             self.documents.update(id, &cells, expires_at, length);
+            if old_length != Some(length) {
+                self.visibilities.forget(id, old_length.unwrap_or(0));
+            }
             running.iter_mut().for_each(|query| query.note_change(id, known.is_none()));
         } else if let Some(id) = known {
             self.reindex(source, id, &[], Vec::new(), u64::MAX);
             self.documents.remove(id);
+            self.visibilities.forget(id, old_length.unwrap_or(0));
         }
         cells.clear();
         cells.shrink_to(SCRATCH_BYTES_KEPT);
         self.scratch = cells;
         units
+    }
+
+    /// Leaves a changed key to [`Index::catch_up`], so that costly documents are spread over slices. Returns false if too many wait already.
+    #[doc(hidden)]
+    pub fn postpone(&mut self, key: &[u8]) -> bool {
+        let has_room = self.retries.bytes() < POSTPONED_BYTES_MAX;
+        if has_room && self.schema.covers(key) {
+            self.retries.set(key, Some(0));
+        }
+        has_room
     }
 
     /// Applies the difference between a document's stored cells and `new` to the search structures.
@@ -158,7 +181,7 @@ impl Index {
             let both = [old, new].map(Option::unwrap_or_default);
             match index {
                 FieldIndex::Vectors(index) => index.replace(lookup, id, key, new.and_then(|_| vectors.next())),
-                _ if old == new || field.has("NOINDEX") => {}
+                _ if old == new || field.has("NOINDEX") || matches!(field.kind, Kind::Shape { .. }) => {}
                 FieldIndex::Terms(terms) => {
                     each_term(field.kind, both[0], |term| terms.remove(id, term));
                     each_term(field.kind, both[1], |term| terms.insert(id, term));
@@ -235,7 +258,7 @@ impl Index {
 
     /// Whether [`Index::catch_up`] or [`Index::link_vectors`] has work, even without a query.
     pub fn has_work(&self) -> bool {
-        !self.backfill.is_empty() || !self.stale.is_empty() || self.pending_vectors() > 0
+        !self.backfill.is_empty() || !self.stale.is_empty() || self.retries.is_due(0) || self.pending_vectors() > 0
     }
 
     /// Whether [`Index::catch_up`] will scan for documents next, and so may need more memory.
@@ -259,7 +282,11 @@ impl Index {
             FieldIndex::Numbers(numbers) => numbers.len() * ORDERED_ENTRY_BYTES,
             FieldIndex::Vectors(vectors) => vectors.bytes(),
         });
-        self.documents.bytes() + self.retries.bytes() + self.expiries.len() * ORDERED_ENTRY_BYTES + fields.sum::<usize>()
+        self.documents.bytes()
+            + self.visibilities.bytes(self.documents.len())
+            + self.retries.bytes()
+            + self.expiries.len() * ORDERED_ENTRY_BYTES
+            + fields.sum::<usize>()
     }
 
     /// This shard's input to [`crate::describe`].
@@ -314,6 +341,11 @@ fn reorder(ordered: &mut Ordered, id: DocId, [old, new]: [impl IntoIterator<Item
 pub(crate) fn ordinal(number: f64) -> u64 {
     let bits = (number + 0.0).to_bits();
     if bits >> 63 == 0 { bits | (1 << 63) } else { !bits }
+}
+
+/// The inverse of [`ordinal`].
+pub(crate) fn from_ordinal(ordinal: u64) -> f64 {
+    f64::from_bits(if ordinal >> 63 == 1 { ordinal ^ (1 << 63) } else { !ordinal })
 }
 
 /// What the allocator takes for a request: it has four size classes per power of two.

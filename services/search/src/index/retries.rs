@@ -1,4 +1,4 @@
-//! Rejected hashes that may become valid when one of their fields expires.
+//! Keys to read again: rejected hashes that may become valid when one of their fields expires, and postponed keys, at time zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +25,10 @@ impl Retries {
             self.times.insert(key.clone(), time);
             self.queue.insert((time, key));
         }
+    }
+
+    pub(super) fn is_due(&self, now: u64) -> bool {
+        self.queue.first().is_some_and(|(time, _)| *time <= now)
     }
 
     pub(super) fn first_due(&self, now: u64) -> Option<Arc<[u8]>> {

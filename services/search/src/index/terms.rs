@@ -3,7 +3,7 @@
 //! Terms are indexed as written. Each is stemmed once, when it enters the dictionary, and a query looks up all terms with its stem.
 
 use super::{DocId, allocation_bytes};
-use crate::text::language::Language;
+use crate::text::language::{Language, sound};
 use roaring::RoaringBitmap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,8 +14,9 @@ const STEM_ENTRY_BYTES: usize = 28;
 
 pub(crate) struct Terms {
     language: Language,
+    is_phonetic: bool,
     postings: BTreeMap<Box<[u8]>, Posting>,
-    /// `STEM TERM` for each term that differs from its stem.
+    /// `STEM TERM` for each term that differs from its stem, and `SOUND TERM` in a phonetic field.
     stems: BTreeSet<Box<[u8]>>,
     bytes: usize,
 }
@@ -41,8 +42,8 @@ impl Posting {
 }
 
 impl Terms {
-    pub(super) fn new(language: Language) -> Terms {
-        Terms { language, postings: BTreeMap::new(), stems: BTreeSet::new(), bytes: 0 }
+    pub(super) fn new(language: Language, is_phonetic: bool) -> Terms {
+        Terms { language, is_phonetic, postings: BTreeMap::new(), stems: BTreeSet::new(), bytes: 0 }
     }
 
     pub(crate) fn get(&self, term: &[u8]) -> Option<&Posting> {
@@ -73,15 +74,19 @@ impl Terms {
         rest.map_while(move |entry| entry.strip_prefix(&*start)).chain((self.language != Language::NONE).then_some(stem))
     }
 
-    fn stem_entry(&self, term: &[u8]) -> Option<Box<[u8]>> {
-        self.language.stem(term).map(|stem| [&*stem, b" ", term].concat().into())
+    fn stem_entries<'a>(&self, term: &'a [u8]) -> impl Iterator<Item = Box<[u8]>> + use<'a> {
+        self.language
+            .stem(term)
+            .into_iter()
+            .chain(self.is_phonetic.then(|| sound(term)).flatten())
+            .map(move |stem| [&*stem, b" ", term].concat().into())
     }
 
     pub(super) fn insert(&mut self, id: DocId, term: &[u8]) {
         let Some(posting) = self.postings.get_mut(term) else {
             self.bytes += ENTRY_BYTES + allocation_bytes(term.len());
             self.postings.insert(term.into(), Posting::One(id));
-            if let Some(entry) = self.stem_entry(term) {
+            for entry in self.stem_entries(term) {
                 self.bytes += STEM_ENTRY_BYTES + allocation_bytes(entry.len());
                 self.stems.insert(entry);
             }
@@ -103,7 +108,7 @@ impl Terms {
             Posting::One(only) if *only == id => {
                 self.bytes -= ENTRY_BYTES + allocation_bytes(term.len());
                 self.postings.remove(term);
-                if let Some(entry) = self.stem_entry(term) {
+                for entry in self.stem_entries(term) {
                     self.bytes -= STEM_ENTRY_BYTES + allocation_bytes(entry.len());
                     self.stems.remove(&entry);
                 }

@@ -99,7 +99,13 @@ impl Planner<'_> {
                 let union: Access = parts.iter().map(|part| self.access(part)).collect();
                 if union.len < index.documents.len() { union } else { all() }
             }
-            Filter::All | Filter::Phrase(..) | Filter::Near(_) | Filter::Missing(_) | Filter::Not(_) | Filter::Optional(_) => all(),
+            Filter::All
+            | Filter::Phrase(..)
+            | Filter::Near(_)
+            | Filter::Shape(..)
+            | Filter::Missing(_)
+            | Filter::Not(_)
+            | Filter::Optional(_) => all(),
         }
     }
 

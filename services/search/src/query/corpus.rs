@@ -5,55 +5,59 @@
 use super::candidates::Candidates;
 use super::score::Corpus;
 use super::word::Word;
+use crate::index::visibility::{Identity, SharedVisibility};
 use crate::index::{DocId, View};
 use crate::limits::SLICE_UNITS;
-use crate::{Index, Partitions};
-use roaring::RoaringBitmap;
+use crate::{Index, KeyFilter, Partitions};
 use std::sync::Arc;
 
 pub(super) struct CorpusCount {
     pub(super) corpus: Corpus,
-    /// The documents whose visibility has yet to be tested.
-    untested: RoaringBitmap,
     /// `None` if all documents are visible.
-    visible: Option<RoaringBitmap>,
+    visibility: Option<SharedVisibility>,
+    /// Whether the index keeps `visibility` up to date.
+    is_maintained: bool,
     /// The documents with the word that is being counted.
     current: Option<Candidates>,
 }
 
 impl CorpusCount {
-    pub(super) fn new(index: &Index, partitions: Partitions, is_restricted: bool) -> CorpusCount {
+    pub(super) fn new(index: &Index, partitions: Partitions, readable: Option<&KeyFilter>, identity: Option<Identity>) -> CorpusCount {
         let documents = &index.documents;
-        if is_restricted || (0..=u8::MAX).any(|partition| !partitions.contains(partition) && !documents.ids_in(partition).is_empty()) {
-            return CorpusCount {
-                corpus: Corpus::default(),
-                untested: documents.ids().clone(),
-                visible: Some(RoaringBitmap::new()),
-                current: None,
-            };
+        let is_whole = (0..=u8::MAX).all(|partition| partitions.contains(partition) || documents.ids_in(partition).is_empty());
+        let maintained =
+            readable.zip(identity).filter(|_| is_whole).and_then(|(filter, identity)| index.visibilities.of(identity, filter, documents));
+        CorpusCount {
+            corpus: Corpus { documents: documents.len() as u64, length: documents.total_length(), frequencies: Vec::new() },
+            is_maintained: maintained.is_some(),
+            visibility: maintained.or_else(|| (readable.is_some() || !is_whole).then(|| SharedVisibility::new(documents))),
+            current: None,
         }
-        let corpus = Corpus { documents: documents.len() as u64, length: documents.total_length(), frequencies: Vec::new() };
-        CorpusCount { corpus, untested: RoaringBitmap::new(), visible: None, current: None }
     }
 
     /// Notes that an ID now belongs to another key, which has not been tested.
     pub(super) fn forget(&mut self, id: DocId) {
-        self.visible.iter_mut().for_each(|visible| _ = visible.remove(id));
+        self.visibility.iter().filter(|_| !self.is_maintained).for_each(|visibility| _ = visibility.lock().visible.remove(id));
     }
 
     /// Does one slice, and returns whether it was the last.
-    pub(super) fn step(&mut self, index: &View<'_>, words: &[Arc<Word>], is_visible: impl Fn(DocId) -> bool) -> bool {
-        let mut units = 0;
-        if let Some(visible) = &mut self.visible {
-            for id in self.untested.iter().take(SLICE_UNITS / 2) {
+    pub(super) fn step(&mut self, index: &View<'_>, words: &[Arc<Word>], partitions: Partitions, readable: Option<&KeyFilter>) -> bool {
+        let (mut units, mut visibility) = (0, self.visibility.as_ref().map(SharedVisibility::lock));
+        if let Some(visibility) = visibility.as_deref_mut() {
+            for id in visibility.untested.iter().take(SLICE_UNITS / 2) {
                 units += 2;
-                if let Some(document) = index.documents.get(id).filter(|_| is_visible(id)) {
-                    visible.insert(id);
-                    self.corpus.documents += 1;
-                    self.corpus.length += u64::from(document.length);
+                // What the index keeps must also hold for queries of other partitions.
+                let document = index.documents.get(id).filter(|document| self.is_maintained || partitions.contains(document.partition));
+                if let Some(document) = document.filter(|document| readable.is_none_or(|readable| readable(document.key()))) {
+                    visibility.visible.insert(id);
+                    visibility.length += u64::from(document.length);
                 }
             }
-            self.untested.remove_smallest(units as u64 / 2);
+            visibility.untested.remove_smallest(units as u64 / 2);
+            (self.corpus.documents, self.corpus.length) = (visibility.visible.len(), visibility.length);
+            if !visibility.untested.is_empty() {
+                return false;
+            }
         }
         while let Some(word) = words.get(self.corpus.frequencies.len()) {
             if units >= SLICE_UNITS {
@@ -63,9 +67,11 @@ impl CorpusCount {
             candidates.collect(index, &mut units, &|_, _| true);
             units += word.fields.len();
             if let Some(Candidates { ids, .. }) = self.current.take_if(|candidates| candidates.is_complete()) {
-                self.corpus.frequencies.push(self.visible.as_ref().map_or_else(|| ids.len(), |visible| visible.intersection_len(&ids)));
+                self.corpus
+                    .frequencies
+                    .push(visibility.as_ref().map_or_else(|| ids.len(), |visibility| visibility.visible.intersection_len(&ids)));
             }
         }
-        self.untested.is_empty()
+        true
     }
 }

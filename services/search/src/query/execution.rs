@@ -11,12 +11,13 @@ use super::group::Accumulator;
 use super::plan::{Collector, Input};
 use super::reader::Reader;
 use super::row::Row;
+use crate::index::visibility::Identity;
 use crate::index::{DocId, View};
-use crate::limits::SLICE_UNITS;
+use crate::limits::{SLICE_UNITS, UNSLICED_UNITS_MAX};
 use crate::{Index, Partial, Partitions, Plan, Source, Verb};
 use roaring::RoaringBitmap;
 use std::sync::Arc;
-use store::Result;
+use store::{Error, Result};
 
 /// The work units of looking up a key or building a row.
 const ROW_UNITS: usize = 8;
@@ -35,12 +36,22 @@ pub struct Execution<T> {
     /// Takes the place of `candidates` in the first pass of a ranked query.
     counting: Option<Box<CorpusCount>>,
     result: Partial,
+    identity: Option<Identity>,
+    /// The vector part of a hybrid query, once the text part is done.
+    second: Option<Box<Execution<()>>>,
 }
 
 impl<T> Execution<T> {
     /// A query of the documents in `partitions` that `readable` allows.
     pub fn new(plan: Arc<Plan>, partitions: Partitions, readable: Option<KeyFilter>, context: T) -> Execution<T> {
-        Execution { context, plan, readable, candidates: None, counting: None, result: Partial { partitions, ..Partial::default() } }
+        let result = Partial { partitions, ..Partial::default() };
+        Execution { context, plan, readable, candidates: None, counting: None, result, identity: None, second: None }
+    }
+
+    /// Lets the index remember which documents `readable` allows. While `readable` lives, no other filter may have this identity.
+    #[doc(hidden)]
+    pub fn identify_reader(&mut self, identity: (usize, u16)) {
+        self.identity = Some(identity);
     }
 
     /// The plan.
@@ -50,7 +61,7 @@ impl<T> Execution<T> {
 
     /// Discards all progress. Required when the index is replaced by a new one.
     pub fn restart(&mut self) {
-        (self.candidates, self.counting) = (None, None);
+        (self.candidates, self.counting, self.second) = (None, None, None);
         self.result = Partial { partitions: self.result.partitions, ..Partial::default() };
     }
 
@@ -63,6 +74,7 @@ impl<T> Execution<T> {
     }
 
     pub(crate) fn note_change(&mut self, id: DocId, is_new: bool) {
+        self.second.iter_mut().for_each(|second| second.note_change(id, is_new));
         self.counting.iter_mut().filter(|_| is_new).for_each(|counting| counting.forget(id));
         match &mut self.candidates {
             Some(candidates) if !candidates.is_complete() => _ = candidates.ids.insert(id),
@@ -85,7 +97,19 @@ impl<T> Execution<T> {
 
     /// Does one slice, and returns whether it was the last. [`Index::catch_up`] must have returned true for the same `source`.
     pub fn step(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
-        let Execution { plan, readable, candidates, counting, result, .. } = self;
+        if self.second.is_none() && !self.step_own(index, source)? {
+            return Ok(false);
+        }
+        let Some(hybrid) = self.plan.hybrid.as_ref().filter(|_| !matches!(self.plan.collector, Collector::Corpus)) else { return Ok(true) };
+        let start = || Box::new(Execution::new(hybrid.vector.clone(), self.result.partitions, self.readable.clone(), ()));
+        let second = self.second.get_or_insert_with(start);
+        let is_done = second.step_own(index, source)?;
+        self.result.second = is_done.then(|| Box::new(second.take_result()));
+        Ok(is_done)
+    }
+
+    fn step_own(&mut self, index: &Index, source: &impl Source) -> Result<bool> {
+        let Execution { plan, readable, candidates, counting, result, identity, .. } = self;
         let index = &View::new(index, source);
         let (filter, partitions) = (&plan.query.filter, result.partitions);
         let knn_field = plan.query.knn.as_ref().map(|(_, center)| center.field);
@@ -94,8 +118,8 @@ impl<T> Execution<T> {
             partitions.contains(document.partition) && readable.as_ref().is_none_or(|readable| readable(document.key()))
         };
         if matches!(plan.collector, Collector::Corpus) {
-            let counting = counting.get_or_insert_with(|| Box::new(CorpusCount::new(index, partitions, readable.is_some())));
-            let is_done = counting.step(index, &plan.query.words, is_visible);
+            let counting = counting.get_or_insert_with(|| Box::new(CorpusCount::new(index, partitions, readable.as_ref(), *identity)));
+            let is_done = counting.step(index, &plan.query.words, partitions, readable.as_ref());
             if is_done {
                 let accumulators = counting.corpus.counts().map(Accumulator::counting).collect();
                 result.insert(Vec::new(), Row { accumulators, ..Row::default() }, 1)?;
@@ -104,9 +128,14 @@ impl<T> Execution<T> {
         }
         let candidates = candidates.get_or_insert_with(|| Candidates::new(index, &plan.query));
         let (mut units, cost) = (0, 1 + filter.cost(index));
+        let scoring = plan.needed_scoring();
+        let words_cost = scoring.map_or(0, |scoring| scoring.cost(&plan.query.words));
+        let markup_cost = if plan.markup.is_empty() { 0 } else { plan.query.words.iter().map(|word| word.cost()).sum() };
+        // One document cannot be split into slices.
+        let document_cost_max = UNSLICED_UNITS_MAX / (filter.scan_cost(index) + words_cost + markup_cost).max(1);
         candidates.collect(index, &mut units, &|id, units| {
             is_visible(id)
-                && (matches!(filter, Filter::All) || {
+                && (matches!(filter, Filter::All) || index.documents[id].cost() > document_cost_max || {
                     *units += cost * index.documents[id].cost();
                     !filter.select(index, &[id].into()).is_empty()
                 })
@@ -114,12 +143,14 @@ impl<T> Execution<T> {
         if !candidates.is_complete() {
             return Ok(false);
         }
-        let scoring = plan.needed_scoring();
-        let (row_cost, cost) = (row_cost(plan, index, result), cost + scoring.map_or(0, |scoring| scoring.cost(&plan.query.words)));
+        let (row_cost, cost) = (row_cost(plan, index, result), cost + words_cost + markup_cost);
         let (mut batch, mut taken) = (RoaringBitmap::new(), 0);
         for id in &candidates.ids {
             let document = index.documents.get(id);
             if document.is_some_and(|document| knn_field.is_none_or(|field| document.value(field).is_some())) && is_visible(id) {
+                if index.documents[id].cost() > document_cost_max {
+                    return Err(Error::too_large("the query has too many patterns or words for a document of this size"));
+                }
                 batch.insert(id);
             }
             taken += 1;
@@ -139,7 +170,7 @@ impl<T> Execution<T> {
 /// The work units of collecting one match.
 fn row_cost(plan: &Plan, index: &Index, result: &Partial) -> usize {
     let is_filling = matches!(plan.collector, Collector::Top(_, count) if count - result.rows.len() > SLICE_UNITS / ROW_UNITS);
-    let distances = plan.query.vectors.iter().map(|query| index.vectors(query.field).options.cost()).sum::<usize>();
+    let distances = plan.query.vectors.iter().map(|query| index.vectors(query.field).cost()).sum::<usize>();
     let is_stored = |(column, _): &(usize, bool)| matches!(plan.inputs[*column], Input::Field(_) | Input::Folded(_));
     let sorts_by_stored = matches!(&plan.collector, Collector::Top(order, _) if order.iter().any(is_stored));
     distances + if is_filling || sorts_by_stored || plan.verb != Verb::Search { ROW_UNITS } else { 0 }

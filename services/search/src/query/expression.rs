@@ -3,7 +3,7 @@
 use super::functions::Function;
 use super::lexer::{Lexer, Params};
 use super::row::{Budget, Cell, Value};
-use crate::args::{at_most, parse_number, quoted, unsupported};
+use crate::args::{at_most, parse_number, quoted};
 use crate::limits::{CLAUSES_MAX, DEPTH_MAX, UNIT_BYTES};
 use std::cmp::Ordering;
 use store::{Error, Result};
@@ -57,7 +57,7 @@ impl Expression {
                 left
             }
             Expression::Call(function, arguments) => {
-                function.call(arguments.iter().map(|argument| argument.evaluate(cells, budget)).collect::<Result<_>>()?)?
+                function.call(arguments.iter().map(|argument| argument.evaluate(cells, budget)).collect::<Result<_>>()?, budget)?
             }
         };
         budget.spend(1 + value.bytes() / UNIT_BYTES).map(|()| value)
@@ -148,7 +148,7 @@ impl Parser<'_, '_> {
     }
 
     fn call(&mut self, name: &[u8], depth: usize) -> Result<Expression> {
-        let function = Function::named(name).ok_or_else(|| unsupported(format_args!("function {}", quoted(name))))?;
+        let function = Function::named(name).ok_or_else(|| Error::syntax(format!("Unknown function name {}", quoted(name))))?;
         let mut arguments = Vec::new();
         while !self.lexer.eat(")") {
             if !arguments.is_empty() {

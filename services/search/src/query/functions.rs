@@ -1,10 +1,10 @@
 //! The functions of expressions. Times are Unix seconds, in UTC.
 
 use super::partial::check_size;
-use super::row::{Cell, Value};
+use super::row::{Budget, Cell, Value};
 use crate::args::at_most;
 use crate::geo::Point;
-use crate::limits::{DOCUMENT_BYTES_MAX, FIELDS_MAX};
+use crate::limits::{DOCUMENT_BYTES_MAX, FIELDS_MAX, PROCESSING_FACTOR, UNIT_BYTES};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{self, BrokenDownTime};
@@ -64,11 +64,12 @@ impl Function {
         if (min..=max).contains(&count) { Ok(()) } else { Err(Error::syntax(format!("{name} takes {range} arguments, not {count}"))) }
     }
 
-    pub(super) fn call(self, arguments: Vec<Value<'_>>) -> Result<Value<'static>> {
+    pub(super) fn call(self, arguments: Vec<Value<'_>>, budget: &mut Budget) -> Result<Value<'static>> {
         let bytes = arguments.iter().map(Cell::bytes).sum();
         // Any function can test for a large value, but computing with one would take too long between two pauses.
         if !["exists", "strlen"].contains(&self.0) {
             at_most(bytes, 2 * DOCUMENT_BYTES_MAX, "bytes in the arguments of a function")?;
+            budget.spend(PROCESSING_FACTOR * (bytes / (2 * UNIT_BYTES)))?;
         }
         let value = self.3(&Arguments(arguments)).unwrap_or(Cell::Missing);
         check_size(value.bytes()).map(|()| value)

@@ -6,7 +6,7 @@
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};
 use crate::Partial;
-use crate::args::{counted, integer, name, number, refuse};
+use crate::args::{counted, integer, name, number, quoted};
 use crate::index::documents::items;
 use crate::limits::UNIT_BYTES;
 use foldhash::quality::FixedState;
@@ -95,7 +95,7 @@ impl<'a> ReduceClause<'a> {
             ("RANDOM_SAMPLE", Reducer::Sample(0)),
         ];
         let Some((function, mut reducer)) = REDUCERS.into_iter().find(|(name, _)| args.keyword(name)) else {
-            return refuse(args, "reducer");
+            return Err(Error::syntax(format!("No such reducer: {}", quoted(args.bytes("the reducer")?))));
         };
         let arguments = counted(args, function, 4)?;
         let (mut inputs, rest) = (Vec::new(), &mut Args::new(&arguments));
@@ -172,7 +172,7 @@ impl Grouping {
             }
             key.clear();
             chosen.iter().for_each(|cell| cell.push_sort_key(false, &mut key));
-            budget.spend(if lists.is_empty() { 0 } else { 4 + accumulators.len() + key.len() / UNIT_BYTES })?;
+            budget.spend(key.len() / UNIT_BYTES + if lists.is_empty() { 0 } else { 4 + accumulators.len() })?;
             if !groups.merge_into_group(&key, &accumulators) {
                 let cells = chosen.iter().map(|cell| cell.map(Vec::from)).collect();
                 groups.insert(key.clone(), Row { cells, accumulators: accumulators.clone(), ..Row::default() }, usize::MAX)?;
@@ -192,7 +192,7 @@ impl Grouping {
             for (at, (reducer, inputs)) in self.reducers.iter().enumerate() {
                 let parts = group.iter().map(|part| (&*part.cells, part.accumulators[at]));
                 let cell = if reducer.needs_values() {
-                    budget.spend(group.iter().map(|part| 2 + part.cells[inputs[0]].bytes() / UNIT_BYTES).sum())?;
+                    budget.spend(group.iter().flat_map(|part| inputs.iter().map(|at| 2 + part.cells[*at].bytes() / UNIT_BYTES)).sum())?;
                     reduce_values(*reducer, inputs, parts, budget)?
                 } else {
                     reduce_numbers(*reducer, parts.map(|(_, accumulator)| accumulator))

@@ -1,6 +1,6 @@
 //! The tokens of query strings and expressions. A parameter is always a value, never syntax.
 
-use crate::args::{at_most, quoted};
+use crate::args::{at_most, quoted, ticked};
 use crate::limits::QUERY_BYTES_MAX;
 use std::collections::BTreeMap;
 use store::{Error, Result};
@@ -81,7 +81,7 @@ impl<'a, 'p> Lexer<'a, 'p> {
     /// Reads the name after a `$`, and returns its value.
     pub(super) fn parameter(&mut self, delimiters: &[u8]) -> Result<Vec<u8>> {
         let name = self.literal(delimiters);
-        let value = *self.params.values.get(&*name).ok_or_else(|| Error::syntax(format!("no such parameter {}", quoted(&name))))?;
+        let value = *self.params.values.get(&*name).ok_or_else(|| Error::syntax(format!("No such parameter {}", ticked(&name))))?;
         self.params.expanded_bytes += value.len();
         at_most(self.params.expanded_bytes, QUERY_BYTES_MAX, "bytes in a query and its parameters").map(|()| value.to_vec())
     }
@@ -130,6 +130,10 @@ impl<'a, 'p> Lexer<'a, 'p> {
 
     pub(super) fn expect(&mut self, token: &str) -> Result<()> {
         if self.eat(token) { Ok(()) } else { Err(self.expected(&format!("'{token}'"))) }
+    }
+
+    pub(super) fn offset(&self) -> usize {
+        self.at
     }
 
     pub(super) fn expected(&self, what: &str) -> Error {

@@ -6,8 +6,8 @@ use super::lexer::Params;
 use super::markup::Markup;
 use super::parser::{self, Syntax};
 use super::plan::Paging;
-use super::score::Corpus;
-use crate::args::{at_most, counted, integer, name, number, refuse};
+use super::score::{Corpus, Scorer, Scoring};
+use crate::args::{at_most, counted, integer, name, number, unknown, worded};
 use crate::geo::Circle;
 use crate::limits::{CLAUSES_MAX, FIELDS_MAX, TIMEOUT_MS_MAX};
 use crate::text::language::Language;
@@ -23,13 +23,30 @@ pub(super) const CORPUS: &str = "_CORPUS";
 /// The options of both query commands, of `FT.SEARCH` and of `FT.AGGREGATE`, at feature level 3 and beyond it.
 const SHARED: [&[&str]; 2] = [
     &["PARAMS", "LIMIT", "SORTBY", "TIMEOUT", "DIALECT", "VERBATIM", "WITHCOUNT"],
-    &["WITHOUTCOUNT", "LANGUAGE", "SLOP", "INORDER", COUNT_TERMS, CORPUS],
+    &["WITHOUTCOUNT", "LANGUAGE", "SLOP", "INORDER", "BM25STD_TANH_FACTOR", "PAYLOAD", COUNT_TERMS, CORPUS],
 ];
 const SEARCH: [&[&str]; 2] = [
     &["NOCONTENT", "RETURN", "FILTER", "NOSTOPWORDS"],
-    &["WITHSCORES", "SCORER", "GEOFILTER", "INKEYS", "INFIELDS", "HIGHLIGHT", "SUMMARIZE"],
+    &["WITHSCORES", "SCORER", "GEOFILTER", "INKEYS", "INFIELDS", "HIGHLIGHT", "SUMMARIZE", "WITHPAYLOADS", "WITHSORTKEYS"],
 ];
 const AGGREGATE: [&[&str]; 2] = [&["LOAD", "GROUPBY", "SCORER"], &["APPLY", "FILTER", "ADDSCORES", "WITHCURSOR"]];
+
+/// What may follow the two queries of `FT.HYBRID`.
+pub(super) const HYBRID: &[&str] = &[
+    "PARAMS",
+    "LIMIT",
+    "SORTBY",
+    "NOSORT",
+    "TIMEOUT",
+    "DIALECT",
+    "LOAD",
+    "GROUPBY",
+    "APPLY",
+    "FILTER",
+    "BM25STD_TANH_FACTOR",
+    COUNT_TERMS,
+    CORPUS,
+];
 
 pub(super) enum Clause<'a> {
     Load(Vec<&'a [u8]>),
@@ -52,6 +69,10 @@ pub(super) struct Options<'a> {
     pub(super) timeout_ms: Option<usize>,
     pub(super) partial: Option<Partitions>,
     pub(super) scorer: Option<&'a [u8]>,
+    pub(super) tanh_factor: Option<f64>,
+    pub(super) payload: &'a [u8],
+    pub(super) returns_payloads: bool,
+    pub(super) returns_sort_keys: bool,
     pub(super) corpus: Option<Corpus>,
     pub(super) counts_terms: bool,
     pub(super) returns_scores: bool,
@@ -73,6 +94,11 @@ impl<'a> Options<'a> {
             Verb::Info => &[],
             Verb::Drop => &[[&["DD", ""], &[]]],
         };
+        Options::parse_allowed(schema, verb, allowed, args)
+    }
+
+    /// Each of `allowed` has options of feature level 3, and newer ones.
+    pub(super) fn parse_allowed(schema: &Schema, verb: Verb, allowed: &[[&[&'static str]; 2]], args: &mut Args<'a>) -> Result<Options<'a>> {
         let mut options = Options::default();
         options.syntax.groups_single_quotes = schema.rules > FeatureLevel::V3;
         while !args.is_empty() {
@@ -80,7 +106,7 @@ impl<'a> Options<'a> {
             options.level_4_feature = options.level_4_feature.or(newer);
             match newer.or_else(|| allowed.iter().find_map(|[older, _]| args.one_of(older))).or_else(|| args.one_of(&[Plan::PARTIAL])) {
                 Some(option) => options.parse_one(schema, verb, option, args)?,
-                None => return refuse(args, "option"),
+                None => return unknown(args),
             }
             at_most(options.clauses.len() + options.filters.len(), FIELDS_MAX, "steps in a query")?;
         }
@@ -91,15 +117,23 @@ impl<'a> Options<'a> {
         }
     }
 
+    pub(super) fn scoring(&mut self) -> Result<Scoring> {
+        let scorer = self.scorer.map_or(Ok(Scorer::Bm25), |name| Scorer::parse(name, self.tanh_factor))?;
+        Ok(Scoring { scorer, corpus: self.corpus.take(), payload: self.payload.into() })
+    }
+
     fn parse_one(&mut self, schema: &Schema, verb: Verb, option: &str, args: &mut Args<'a>) -> Result<()> {
         let Options { params, syntax, filters, clauses, .. } = self;
         match option {
             "PARAMS" => match counted(args, option, 2 * CLAUSES_MAX)?.as_chunks() {
                 (pairs, []) if params.values.is_empty() => params.values.extend(pairs.iter().map(|[name, value]| (*name, *value))),
-                _ => return Err(Error::syntax("PARAMS must be given once, with pairs of names and values")),
+                (_, []) => return Err(Error::syntax("Multiple PARAMS are not allowed. Parameters can be defined only once")),
+                _ => return Err(Error::syntax("Parameters must be specified in PARAM VALUE pairs")),
             },
             "DIALECT" => {
-                let Some(dialect) = args.one_of(&["1", "2", "3", "4"]) else { return refuse(args, option) };
+                let Some(dialect) = args.one_of(&["1", "2", "3", "4"]) else {
+                    return Err(Error::syntax("DIALECT requires a non negative integer >=1 and <= 4"));
+                };
                 (syntax.is_dialect_1, self.returns_all_matches) = (dialect == "1", dialect >= "3");
                 syntax.groups_single_quotes = syntax.is_dialect_1;
                 self.level_4_feature = self.level_4_feature.or(syntax.is_dialect_1.then_some("DIALECT 1"));
@@ -124,7 +158,7 @@ impl<'a> Options<'a> {
                     if is_geo { Filter::Circle(field, Circle::parse(args)?) } else { parser::range(field, bound(args)?, bound(args)?) };
                 filters.push(if schema.fields[field].has("NOINDEX") { Filter::NONE } else { filter });
             }
-            "LIMIT" => clauses.push(Clause::Limit(args.unsigned("the offset")? as usize, args.unsigned("the limit")? as usize)),
+            "LIMIT" => clauses.push(Clause::Limit(limit_argument(args)?, limit_argument(args)?)),
             "SORTBY" if verb == Verb::Search => {
                 clauses.push(Clause::Sort(vec![args.bytes("the sort field")?, args.one_of(&["ASC", "DESC"]).unwrap_or("ASC").as_bytes()]));
             }
@@ -162,10 +196,17 @@ impl<'a> Options<'a> {
             "HIGHLIGHT" => self.markup.parse_highlight(schema, args)?,
             "SUMMARIZE" => self.markup.parse_summary(schema, args)?,
             "SCORER" => self.scorer = Some(args.bytes("the scorer")?),
+            "BM25STD_TANH_FACTOR" => self.tanh_factor = Some(integer(args, option, 1..=10_000)? as f64),
+            "PAYLOAD" => self.payload = args.bytes("the payload")?,
+            "WITHPAYLOADS" => self.returns_payloads = true,
+            "WITHSORTKEYS" => self.returns_sort_keys = true,
             "WITHSCORES" | "ADDSCORES" => self.returns_scores = true,
             "WITHCURSOR" => self.paging = Some(Paging::DEFAULT.parse(args)?),
             "TIMEOUT" if args.keyword("0") => self.timeout_ms = Some(TIMEOUT_MS_MAX),
-            "TIMEOUT" => self.timeout_ms = Some(integer(args, option, 0..=TIMEOUT_MS_MAX)?),
+            "TIMEOUT" => {
+                self.timeout_ms =
+                    Some(worded(integer(args, option, 0..=TIMEOUT_MS_MAX), "TIMEOUT requires a non negative integer of at most 600000")?)
+            }
             "DD" => self.deletes_documents = true,
             Plan::PARTIAL => {
                 let set = args.bytes("the partition set")?.try_into().map_err(|_| Error::syntax("invalid partition set"))?;
@@ -180,6 +221,10 @@ impl<'a> Options<'a> {
         }
         Ok(())
     }
+}
+
+fn limit_argument(args: &mut Args<'_>) -> Result<usize> {
+    worded(args.unsigned("LIMIT"), "LIMIT needs two numeric arguments").map(|number| number as usize)
 }
 
 fn bound(args: &mut Args<'_>) -> Result<(f64, bool)> {

@@ -42,6 +42,8 @@ pub struct Record {
     pub key: Vec<u8>,
     /// Present with `WITHSCORES`.
     pub score: Option<f64>,
+    /// What `WITHPAYLOADS` and `WITHSORTKEYS` add, with its name in RESP3.
+    pub extras: Vec<(&'static str, Value)>,
     pub fields: Vec<(Vec<u8>, Value)>,
 }
 
@@ -57,6 +59,9 @@ impl Partial {
     #[doc(hidden)]
     pub fn into_page(self, plan: &Plan) -> Result<Page> {
         let (total, rows) = self.run_steps(plan)?;
+        // The items of a list take more memory once they are split.
+        let lists = rows.iter().flat_map(|row| &row.cells).filter_map(|cell| if let Cell::List(list) = cell { Some(list) } else { None });
+        check_size(lists.flat_map(|list| items(list)).map(|item| size_of::<Value>() + item.len()).sum())?;
         let value = |cell: Cell<Vec<u8>>| match cell {
             Cell::Bytes(bytes) => Value::Bytes(bytes),
             Cell::List(list) => items(&list).map(Vec::from).collect(),
@@ -65,6 +70,7 @@ impl Partial {
         let record = |mut row: Row| Record {
             key: std::mem::take(&mut row.key),
             score: plan.score_column.and_then(|column| row.cells[column].number()),
+            extras: extras(plan, &row),
             fields: fields(plan, row, value),
         };
         Ok(Page { total, records: rows.into_iter().map(record).collect() })
@@ -74,10 +80,13 @@ impl Partial {
         let (mut total, budget) = (self.total, &mut Budget::default());
         let mut rows = match &plan.collector {
             Collector::Groups(by) => by.reduce(self, budget)?,
-            Collector::Top(..) => self.rows.into_values().collect(),
+            Collector::Top(..) => match &plan.hybrid {
+                Some(hybrid) => hybrid.fuse(plan, self),
+                None => self.rows.into_values().collect(),
+            },
             Collector::Corpus => Vec::new(),
         };
-        if plan.query.knn.is_some() || matches!(plan.collector, Collector::Groups(_)) {
+        if plan.query.knn.is_some() || plan.hybrid.is_some() || matches!(plan.collector, Collector::Groups(_)) {
             total = rows.len() as u64;
         }
         // The steps run without a pause, so together they get the budget of a few passes over the largest result.
@@ -123,11 +132,19 @@ impl Partial {
     }
 }
 
+fn extras(plan: &Plan, row: &Row) -> Vec<(&'static str, Value)> {
+    let payload = plan.payload_column.map(|column| ("payload", row.cells[column].text().map(Vec::from).into()));
+    let sort_key = |cell: &Cell<Vec<u8>>| Some([if matches!(cell, Cell::Bytes(_)) { b"$" } else { b"#" }, &*cell.text()?].concat());
+    let sort_key = plan.returns_sort_keys.then(|| ("sortkey", plan.sort_column.and_then(|column| sort_key(&row.cells[column])).into()));
+    payload.into_iter().chain(sort_key).collect()
+}
+
 /// The returned columns of a row, then the rest of its content.
 fn fields<T>(plan: &Plan, row: Row, convert: impl Fn(Cell<Vec<u8>>) -> T) -> Vec<(Vec<u8>, T)> {
-    let columns = plan.names.iter().zip(row.cells).filter(|(_, cell)| plan.verb == Verb::Aggregate || !matches!(cell, Cell::Missing));
+    let shows_missing = plan.verb == Verb::Aggregate && plan.hybrid.is_none();
+    let columns = plan.names.iter().zip(row.cells).filter(|(_, cell)| shows_missing || !matches!(cell, Cell::Missing));
     let columns = columns.filter_map(|(name, cell)| Some((name.clone()?.into_bytes(), cell)));
-    let is_shadowed = |field: &[u8]| plan.names.iter().flatten().any(|name| name.as_bytes() == field);
+    let is_shadowed = |field: &[u8]| plan.names.iter().flatten().chain(&plan.schema.payload_field).any(|name| name.as_bytes() == field);
     let content = row.content.into_iter().filter(|(name, _)| !is_shadowed(name)).map(|(name, value)| (name, Cell::Bytes(value)));
     columns.chain(content).map(|(name, cell)| (name, convert(cell))).collect()
 }

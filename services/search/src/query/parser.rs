@@ -13,16 +13,16 @@
 use super::filter::{Filter, VectorQuery};
 use super::lexer::{DELIMITERS, Lexer, Params};
 use super::word::{Proximity, Spelling, Word};
-use crate::Schema;
 use crate::args::{self, at_most, refuse};
 use crate::geo::Circle;
 use crate::index::ordinal;
 use crate::limits::{CLAUSES_MAX, DEPTH_MAX, ROWS_MAX, SCANNING_CLAUSES_MAX};
 use crate::schema::Kind;
-use crate::text::language::Language;
+use crate::shape::{Relation, Shape};
+use crate::text::language::{Language, sound};
 use crate::text::pattern::Pattern;
 use crate::text::{self, EMPTY_TEXT, TagOptions, fold_case};
-use crate::vector::EF_RUNTIME_MAX;
+use crate::{Lexicon, Schema};
 use std::sync::Arc;
 use store::{Args, Error, FeatureLevel, Result};
 
@@ -51,6 +51,7 @@ pub(super) struct Syntax {
     pub(super) fields: Option<Vec<usize>>,
     pub(super) slop: Option<usize>,
     pub(super) is_in_order: bool,
+    pub(super) synonyms: Option<Arc<Lexicon>>,
 }
 
 struct Parser<'a, 'p> {
@@ -71,8 +72,8 @@ impl Query {
         let lexer = Lexer::new(text, params)?;
         let mut parser = Parser { schema, syntax, lexer, query: Query::ALL, negations: 0, clauses: 0, scanning_clauses: 0 };
         let scope = parser.searchable((0..schema.fields.len()).filter(|at| schema.fields[*at].kind == Kind::Text));
-        let filter = parser.group(&scope, 0)?.unwrap_or(Filter::NONE);
-        let filter = parser.with_proximity(filter, syntax.slop, syntax.is_in_order)?;
+        let mut filter = parser.group(&scope, 0)?.unwrap_or(Filter::NONE);
+        parser.restrict(&mut filter, syntax.slop, syntax.is_in_order)?;
         let knn = if parser.lexer.eat("=>") { Some(parser.knn()?) } else { None };
         if parser.lexer.peek().is_some() {
             return Err(parser.lexer.expected("the end of the query"));
@@ -170,40 +171,65 @@ impl Parser<'_, '_> {
     /// Parses `$name: value; ...}`.
     fn attributes(&mut self, filter: Option<Filter>) -> Clause {
         self.uses("a query attribute");
-        let (mut weight, mut slop, mut is_in_order) = (None, None, false);
+        let (mut weight, mut slop, mut is_in_order, mut is_phonetic) = (None, None, false, None);
+        let flag = |args: &mut Args<'_>, what| Ok::<_, Error>(!args.keyword("false") && (args.keyword("true") || refuse(args, what)?));
         while !self.lexer.eat("}") {
             self.lexer.expect("$")?;
             let [name, value] = self.option()?;
             let pair = [&*name, &*value];
             let args = &mut Args::new(&pair);
-            match args.one_of(&["WEIGHT", "SLOP", "INORDER"]) {
+            match args.one_of(&["WEIGHT", "SLOP", "INORDER", "PHONETIC"]) {
                 Some("WEIGHT") => weight = Some(args::number(args, "$weight")?),
                 Some("SLOP") => slop = usize::try_from(args.integer("$slop")?).ok(),
-                Some(_) => is_in_order = !args.keyword("false") && (args.keyword("true") || refuse(args, "$inorder")?),
-                None => return refuse(args, "query attribute"),
+                Some("INORDER") => is_in_order = flag(args, "$inorder")?,
+                Some(_) => is_phonetic = Some(flag(args, "$phonetic")?),
+                None => return Err(Error::syntax(format!("Invalid attribute {}", args::quoted(&name)))),
             }
             self.lexer.eat(";");
         }
-        let Some(filter) = filter else { return Ok(None) };
-        let filter = self.with_proximity(filter, slop, is_in_order)?;
+        let Some(mut filter) = filter else { return Ok(None) };
+        is_phonetic.into_iter().for_each(|is_phonetic| self.set_phonetic(&mut filter, is_phonetic));
+        self.restrict(&mut filter, slop, is_in_order)?;
         Ok(Some(match weight {
             Some(weight) => Filter::Weighted(weight, Box::new(filter)),
             None => filter,
         }))
     }
 
-    /// Restricts the distance and order of the words in an intersection.
-    fn with_proximity(&mut self, mut filter: Filter, slop: Option<usize>, is_in_order: bool) -> Result<Filter> {
-        if let Filter::And(parts) = &mut filter
-            && (slop.is_some() || is_in_order)
-        {
-            let positions: Vec<Vec<Arc<Word>>> = parts.iter().filter_map(Filter::alternative_words).collect();
-            if positions.len() > 1 {
-                positions.iter().flatten().try_for_each(|_| self.count(0, true))?;
-                parts.push(Filter::Near(Arc::new(Proximity { positions, slop: slop.unwrap_or(usize::MAX), is_in_order })));
+    /// Restricts the distance and order of the words in every intersection that has no such attributes of its own.
+    fn restrict(&mut self, filter: &mut Filter, slop: Option<usize>, is_in_order: bool) -> Result<()> {
+        match filter {
+            _ if slop.is_none() && !is_in_order => Ok(()),
+            Filter::And(parts) if matches!(parts.last(), Some(Filter::Near(_) | Filter::Phrase(..))) => Ok(()),
+            Filter::And(parts) => {
+                parts.iter_mut().try_for_each(|part| self.restrict(part, slop, is_in_order))?;
+                let positions: Vec<Vec<Arc<Word>>> = parts.iter().filter_map(Filter::alternative_words).collect();
+                if positions.len() > 1 {
+                    positions.iter().flat_map(|words| 0..words.len().max(1)).try_for_each(|_| self.count(0, true))?;
+                    parts.push(Filter::Near(Arc::new(Proximity { positions, slop: slop.unwrap_or(usize::MAX), is_in_order })));
+                }
+                Ok(())
             }
+            Filter::Or(parts) => parts.iter_mut().try_for_each(|part| self.restrict(part, slop, is_in_order)),
+            Filter::Not(inner) | Filter::Optional(inner) | Filter::Weighted(_, inner) => self.restrict(inner, slop, is_in_order),
+            _ => Ok(()),
         }
-        Ok(filter)
+    }
+
+    /// Applies `$phonetic` to the words of a clause.
+    fn set_phonetic(&mut self, filter: &mut Filter, is_phonetic: bool) {
+        match filter {
+            Filter::Word(word) => {
+                let Word { spelling: Spelling::Exact { term, stems, .. }, .. } = Arc::make_mut(word) else { return };
+                let sound = sound(term);
+                stems.retain(|stem| Some(stem) != sound.as_ref());
+                stems.extend(sound.filter(|_| is_phonetic));
+                word.slot.into_iter().for_each(|slot| self.query.words[slot] = word.clone());
+            }
+            Filter::And(parts) | Filter::Or(parts) => parts.iter_mut().for_each(|part| self.set_phonetic(part, is_phonetic)),
+            Filter::Not(inner) | Filter::Optional(inner) | Filter::Weighted(_, inner) => self.set_phonetic(inner, is_phonetic),
+            _ => {}
+        }
     }
 
     fn condition(&mut self, depth: usize) -> Clause {
@@ -211,6 +237,7 @@ impl Parser<'_, '_> {
         let filter = match self.schema.fields[field].kind {
             Kind::Numeric => self.numeric(field)?,
             Kind::Geo => self.circle(field)?,
+            Kind::Shape { is_spherical } => self.shape(field, is_spherical)?,
             Kind::Vector(_) => self.vector_range(field)?,
             Kind::Tag(options) => self.tags(field, options)?,
             Kind::Text => {
@@ -257,26 +284,39 @@ impl Parser<'_, '_> {
             |at: &usize| self.syntax.keeps_stop_words || ends(*at) != (false, false) || !self.schema.analyzer.is_stop_word(all[*at]);
         let kept: Vec<usize> = (0..all.len()).filter(is_kept).collect();
         if value.is_empty() && !is_open {
-            return Ok(Some(self.word(scope, Spelling::Exact { term: EMPTY_TEXT.into(), stem: None })));
+            return Ok(Some(self.word(scope, Spelling::Exact { term: EMPTY_TEXT.into(), stems: Vec::new(), synonyms: Vec::new() })));
         } else if kept.is_empty() {
             // Leaving out a parameter would let its value widen the query.
             return Ok((is_quoted || is_parameter || self.schema.rules == FeatureLevel::V3).then_some(Filter::NONE));
         }
-        let language = self.syntax.language.unwrap_or(self.schema.language);
-        let is_stemmed = kept.len() == 1 && !is_quoted && !self.syntax.is_verbatim && language != Language::NONE;
-        let spellings = kept.iter().map(|&at| match (ends(at), all[at].to_vec()) {
-            ((false, false), term) => {
-                Spelling::Exact { stem: is_stemmed.then(|| language.stem(&term).unwrap_or_else(|| term.clone())), term }
-            }
-            ((before, after), term) => Spelling::Pattern(Pattern::affix(term, before, after)),
-        });
-        let mut parts: Vec<Filter> = spellings.map(|spelling| self.word(scope, spelling)).collect();
+        let is_expanded = kept.len() == 1 && !is_quoted && !self.syntax.is_verbatim;
+        let mut parts = Vec::new();
+        for &at in &kept {
+            let spelling = match (ends(at), all[at].to_vec()) {
+                ((false, false), term) if is_expanded => self.expand(scope, term)?,
+                ((false, false), term) => Spelling::Exact { term, stems: Vec::new(), synonyms: Vec::new() },
+                ((before, after), term) => Spelling::Pattern(Pattern::affix(term, before, after)),
+            };
+            parts.push(self.word(scope, spelling));
+        }
         if parts.len() > 1 {
             let edge = |is_open: bool| if is_open { &b""[..] } else { b" " };
             let terms = Vec::from_iter(kept.iter().map(|at| all[*at])).join(&b' ');
             parts.push(Filter::Phrase(scope.into(), [edge(is_open_before), &terms, edge(is_open_after)].concat().into()));
         }
         Ok(combine(parts, Filter::And))
+    }
+
+    /// Adds the other forms of a word.
+    fn expand(&mut self, scope: &[usize], term: Vec<u8>) -> Result<Spelling> {
+        let language = self.syntax.language.unwrap_or(self.schema.language);
+        let synonyms = self.syntax.synonyms.iter().flat_map(|lexicon| lexicon.synonyms(&term));
+        let synonyms = Vec::from_iter(synonyms.take(CLAUSES_MAX + 1).map(Vec::from));
+        self.count(synonyms.len() * scope.len(), false)?;
+        let words = [&term].into_iter().chain(&synonyms).filter(|_| language != Language::NONE);
+        let mut stems = Vec::from_iter(words.map(|word| language.stem(word).unwrap_or_else(|| word.clone())));
+        stems.extend(scope.iter().find(|field| self.schema.fields[**field].has("PHONETIC")).and_then(|_| sound(&term)));
+        Ok(Spelling::Exact { term, stems, synonyms })
     }
 
     fn word(&mut self, fields: &[usize], spelling: Spelling) -> Filter {
@@ -365,6 +405,17 @@ impl Parser<'_, '_> {
         self.lexer.expect("]").map(|()| Filter::Circle(field, circle))
     }
 
+    fn shape(&mut self, field: usize, is_spherical: bool) -> Result<Filter> {
+        use Relation::{Contains, Disjoint, Intersects, Within};
+        let relations = [("WITHIN", Within), ("CONTAINS", Contains), ("INTERSECTS", Intersects), ("DISJOINT", Disjoint)];
+        let Some((_, relation)) = relations.into_iter().find(|(name, _)| self.lexer.eat_all(&[":", "[", name, "$"])) else {
+            return Err(self.lexer.expected("':[WITHIN $shape]', CONTAINS, INTERSECTS or DISJOINT after a GEOSHAPE field"));
+        };
+        self.count(1, true)?;
+        let shape = Shape::parse(&self.lexer.parameter(DELIMITERS)?, is_spherical)?;
+        self.lexer.expect("]").map(|()| Filter::Shape(field, relation, Arc::new(shape)))
+    }
+
     fn vector_range(&mut self, field: usize) -> Result<Filter> {
         if !self.lexer.eat_all(&[":", "[", "VECTOR_RANGE"]) {
             return Err(self.lexer.expected("':[VECTOR_RANGE radius $vector]' after a VECTOR field"));
@@ -387,9 +438,7 @@ impl Parser<'_, '_> {
         let Kind::Vector(options) = self.schema.fields[field].kind else { unreachable!("the caller checked the type") };
         self.count(1, true)?;
         self.lexer.expect("$")?;
-        let (vector, _) = options.decode(&self.lexer.parameter(DELIMITERS)?)?;
-        let mut query =
-            VectorQuery { field, vector, ef: options.ef_runtime, epsilon: options.epsilon as f32, is_exact: !options.is_hnsw, alias };
+        let mut query = VectorQuery::new(field, options, &self.lexer.parameter(DELIMITERS)?, alias)?;
         while !self.lexer.eat("]") {
             self.vector_option(&mut query)?;
         }
@@ -407,18 +456,7 @@ impl Parser<'_, '_> {
 
     fn vector_option(&mut self, query: &mut VectorQuery) -> Result<()> {
         let [name, value] = self.option()?;
-        let pair = [&*name, &*value];
-        let args = &mut Args::new(&pair);
-        match args.one_of(&["AS", "YIELD_DISTANCE_AS", "EF_RUNTIME", "EPSILON", "HYBRID_POLICY", "BATCH_SIZE"]) {
-            Some("AS" | "YIELD_DISTANCE_AS") => query.alias = Some(args::name(args, "an alias")?),
-            Some("EF_RUNTIME") => query.ef = args::integer(args, "EF_RUNTIME", 1..=EF_RUNTIME_MAX)?,
-            Some("EPSILON") => query.epsilon = args::number(args, "EPSILON")? as f32,
-            Some("HYBRID_POLICY") if args.keyword("BATCHES") => {}
-            Some("HYBRID_POLICY") => query.is_exact = args.keyword("ADHOC_BF") || refuse(args, "HYBRID_POLICY")?,
-            Some(hint) => _ = args.unsigned(hint)?,
-            None => return refuse(args, "vector option"),
-        }
-        Ok(())
+        query.parse_option(&mut Args::new(&[&name, &value]))
     }
 
     /// Reads `name value` or `name: value`.
@@ -429,7 +467,11 @@ impl Parser<'_, '_> {
     }
 
     fn field(&mut self, kind: Option<&str>) -> Result<usize> {
-        self.schema.require(&self.lexer.literal(DELIMITERS), kind)
+        let (offset, name) = (self.lexer.offset().saturating_sub(1), self.lexer.literal(DELIMITERS));
+        if self.schema.position(&name).is_none() {
+            return Err(Error::syntax(format!("Unknown field at offset {offset} near {}", name[..name.len().min(64)].escape_ascii())));
+        }
+        self.schema.require(&name, kind)
     }
 
     fn number(&mut self, what: &str) -> Result<f64> {

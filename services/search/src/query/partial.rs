@@ -4,6 +4,7 @@ use super::group::Accumulator;
 use super::plan::{Collector, Order};
 use super::row::{Cell, Row};
 use crate::args::at_most;
+use crate::index::documents::{items, push_cell};
 use crate::info::Stats;
 use crate::limits::{RESULT_BYTES_MAX, ROWS_MAX};
 use crate::{Partitions, Plan};
@@ -13,6 +14,8 @@ use store::{Error, Result};
 
 /// The first byte of an encoded [`Partial`].
 const WIRE_VERSION: u8 = 1;
+/// The first byte of a list of two.
+const WIRE_PAIR: u8 = 2;
 
 /// What some partitions contribute to a result.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,8 @@ pub struct Partial {
     pub(crate) rows: BTreeMap<Vec<u8>, Row>,
     pub(crate) bytes: usize,
     pub(crate) stats: Stats,
+    /// The result of a hybrid query's vector part, from the same partitions.
+    pub(crate) second: Option<Box<Partial>>,
 }
 
 type Wire = (Partitions, u64, Vec<(Vec<u8>, Row)>, Stats);
@@ -79,6 +84,9 @@ impl Partial {
         self.partitions = self.partitions | other.partitions;
         self.total += other.total;
         self.stats.merge(other.stats);
+        if let Some((hybrid, second)) = plan.hybrid.as_ref().zip(other.second) {
+            self.second.get_or_insert_default().merge(&hybrid.vector, *second)?;
+        }
         let count = if let Collector::Top(_, count) = plan.collector { count } else { usize::MAX };
         other.rows.into_iter().try_for_each(|(key, row)| self.insert(key, row, count))
     }
@@ -86,11 +94,29 @@ impl Partial {
     /// Serializes the result for another group.
     pub fn encode(self) -> Vec<u8> {
         let wire: Wire = (self.partitions, self.total, self.rows.into_iter().collect(), self.stats);
-        [&[WIRE_VERSION], &*store::record::encode(&wire)].concat()
+        let first = [&[WIRE_VERSION], &*store::record::encode(&wire)].concat();
+        let Some(second) = self.second else { return first };
+        let mut both = vec![WIRE_PAIR];
+        [first, second.encode()].iter().for_each(|part| push_cell(&mut both, Some(part)));
+        both
     }
 
     /// Validates and deserializes another group's result of the same plan.
     pub fn decode(plan: &Plan, bytes: &[u8]) -> Result<Partial> {
+        let mut parts = items(bytes.strip_prefix(&[WIRE_PAIR]).unwrap_or_default());
+        let (Some(hybrid), Some(first), Some(second)) = (&plan.hybrid, parts.next(), parts.next()) else {
+            return Partial::decode_one(plan, bytes);
+        };
+        Ok(Partial { second: Some(Box::new(Partial::decode_one(&hybrid.vector, second)?)), ..Partial::decode_one(plan, first)? })
+    }
+
+    /// The number of documents that matched.
+    #[doc(hidden)]
+    pub fn matches(&self) -> u64 {
+        self.total
+    }
+
+    fn decode_one(plan: &Plan, bytes: &[u8]) -> Result<Partial> {
         let shape = match &plan.collector {
             Collector::Top(..) => (plan.inputs.len(), 0),
             Collector::Groups(by) => (by.columns.len(), by.reducers.len()),
@@ -100,6 +126,6 @@ impl Partial {
         let wire = wire.filter(|wire| wire.2.iter().all(|(_, row)| (row.cells.len(), row.accumulators.len()) == shape));
         let (partitions, total, rows, stats) = wire.ok_or_else(|| Error::syntax("another group sent an incompatible search result"))?;
         let bytes = rows.iter().map(|(key, row)| key.len() + row.bytes()).sum();
-        Ok(Partial { partitions, total, rows: rows.into_iter().collect(), bytes, stats })
+        Ok(Partial { partitions, total, rows: rows.into_iter().collect(), bytes, stats, second: None })
     }
 }

@@ -5,6 +5,7 @@
 use super::expression::Expression;
 use super::filter::{Filter, VectorQuery};
 use super::group::{Grouping, ReduceClause};
+use super::hybrid::Hybrid;
 use super::lexer::Params;
 use super::markup::Markup;
 use super::options::{CORPUS, COUNT_TERMS, Clause, Options};
@@ -12,11 +13,12 @@ use super::parser::Query;
 use super::partial::check_size;
 use super::row::{Budget, Cell, Row};
 use super::score::{Corpus, Scorer, Scoring};
-use crate::args::{at_most, name, quoted, unsupported};
+use super::spelling::Spellcheck;
+use crate::args::{at_most, name, ticked, unsupported, worded};
 use crate::limits::{FIELDS_MAX, ROWS_MAX, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 use crate::schema::Kind;
 use crate::source::JsonFormat;
-use crate::{Partial, Partitions, Schema};
+use crate::{Lexicon, Partial, Partitions, Schema};
 use std::sync::Arc;
 use store::{Args, Error, FeatureLevel, Result};
 
@@ -51,9 +53,18 @@ pub struct Plan {
     /// Set by `WITHCURSOR`.
     #[doc(hidden)]
     pub paging: Option<Paging>,
-    /// Whether this is `FT.TAGVALS`, whose result has one group per tag and perhaps one without a value.
+    /// How the result is shown.
     #[doc(hidden)]
-    pub lists_tags: bool,
+    pub form: Form,
+    /// Whether this is `FT.PROFILE`.
+    #[doc(hidden)]
+    pub is_profiled: bool,
+    pub(super) hybrid: Option<Arc<Hybrid>>,
+    pub(super) spelling: Option<Arc<Spellcheck>>,
+    pub(super) payload_column: Option<usize>,
+    pub(super) returns_sort_keys: bool,
+    /// The `SORTBY` of `FT.SEARCH`.
+    pub(super) sort_column: Option<usize>,
     pub(super) query: Query,
     pub(super) inputs: Vec<Input>,
     pub(super) loads_all: bool,
@@ -69,6 +80,20 @@ pub struct Plan {
     pub(super) steps: Vec<Step>,
     /// The name of each final column, or `None` if it is not returned.
     pub(super) names: Vec<Option<String>>,
+}
+
+/// The command whose reply a result becomes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// That of the [`Verb`].
+    Rows,
+    /// `FT.TAGVALS`, whose result has one group per tag and perhaps one without a value.
+    Tags,
+    /// `FT.HYBRID`
+    Hybrid,
+    /// `FT.SPELLCHECK`, whose result goes to [`Partial::into_corrections`].
+    Corrections,
 }
 
 /// How a cursor returns its result.
@@ -98,6 +123,15 @@ pub(super) enum Input {
     Stored(String),
     Distance(Arc<VectorQuery>),
     Score,
+    /// All matches of a JSONPath, which an aggregation returns but does not compute with.
+    AllMatches(String),
+    Payload,
+    KeyLength,
+    /// The distinct terms that the words of `FT.SPELLCHECK` match.
+    SimilarTerms,
+    /// Filled in when a hybrid query fuses its results: the combined score, and the vector's similarity.
+    Fused,
+    Similarity,
     /// Missing until an `APPLY` step fills it.
     Unset,
 }
@@ -154,15 +188,36 @@ impl Plan {
 
     /// Parses the arguments after the index name.
     pub fn parse(schema: Arc<Schema>, verb: Verb, arguments: &[&[u8]]) -> Result<Plan> {
+        Plan::parse_with(schema, None, verb, arguments)
+    }
+
+    /// Like [`Plan::parse`], for an index that may have synonyms.
+    #[doc(hidden)]
+    pub fn parse_with(schema: Arc<Schema>, synonyms: Option<Arc<Lexicon>>, verb: Verb, arguments: &[&[u8]]) -> Result<Plan> {
         let args = &mut Args::new(arguments);
         let text = if matches!(verb, Verb::Search | Verb::Aggregate) { args.bytes("the query")? } else { b"*" };
         let mut options = Options::parse(&schema, verb, args)?;
+        options.syntax.synonyms = synonyms;
+        let mut plan = Plan::without_columns(schema, verb, text, &mut options)?;
+        if plan.schema.is_json && plan.loads_all && !plan.markup.is_empty() {
+            return Err(unsupported("HIGHLIGHT or SUMMARIZE of a whole JSON document, without RETURN,"));
+        }
+        let counts_terms = options.counts_terms;
+        plan.resolve(options)?;
+        if !counts_terms {
+            plan.push_down();
+        }
+        Ok(plan)
+    }
+
+    /// Parses the query string. The result has no columns or steps yet.
+    pub(super) fn without_columns<'a>(schema: Arc<Schema>, verb: Verb, text: &'a [u8], options: &mut Options<'a>) -> Result<Plan> {
         let mut query = Query::parse(&schema, &options.syntax, text, &mut options.params)?;
         query.level_4_feature = query.level_4_feature.or(options.level_4_feature);
         if !options.filters.is_empty() {
             query.filter = Filter::And(options.filters.drain(..).chain([query.filter]).collect());
         }
-        let mut plan = Plan {
+        Ok(Plan {
             schema,
             verb,
             timeout_ms: options.timeout_ms.unwrap_or(if verb == Verb::Drop { TIMEOUT_MS_MAX } else { TIMEOUT_MS_DEFAULT }) as u64,
@@ -170,7 +225,13 @@ impl Plan {
             omits_content: options.omits_content,
             deletes_documents: options.deletes_documents,
             paging: options.paging,
-            lists_tags: false,
+            form: Form::Rows,
+            is_profiled: false,
+            hybrid: None,
+            spelling: None,
+            payload_column: None,
+            returns_sort_keys: options.returns_sort_keys,
+            sort_column: None,
             query,
             inputs: Vec::new(),
             loads_all: (verb == Verb::Search) != options.reverses_content && !options.omits_content,
@@ -186,25 +247,18 @@ impl Plan {
             collector: Collector::Corpus,
             steps: Vec::new(),
             names: Vec::new(),
-        };
-        if plan.schema.is_json && plan.loads_all && !plan.markup.is_empty() {
-            return Err(unsupported("HIGHLIGHT or SUMMARIZE of a whole JSON document, without RETURN,"));
-        }
-        let counts_terms = options.counts_terms;
-        plan.resolve(options)?;
-        if !counts_terms {
-            plan.push_down();
-        }
-        Ok(plan)
+        })
     }
 
     /// Parses the arguments of `FT.TAGVALS` after the index name.
     #[doc(hidden)]
     pub fn parse_tag_values(schema: Arc<Schema>, arguments: &[&[u8]]) -> Result<Plan> {
-        let field = schema.require(Args::new(arguments).bytes("the field")?, Some("TAG"))?;
+        let name = Args::new(arguments).bytes("the field")?;
+        let field =
+            worded(schema.require(name, None), "No such field").and(worded(schema.require(name, Some("TAG")), "Not a tag field"))?;
         // Like FT.INFO, it has no options but `_PARTIAL`.
         let mut plan = Plan::parse(schema, Verb::Info, &arguments[1..])?;
-        (plan.verb, plan.lists_tags, plan.query.level_4_feature) = (Verb::Aggregate, true, Some("FT.TAGVALS"));
+        (plan.verb, plan.form, plan.query.level_4_feature) = (Verb::Aggregate, Form::Tags, Some("FT.TAGVALS"));
         plan.add_column(Input::TagList(field), Some(String::new()))?;
         plan.collector = Collector::Groups(Grouping::new(vec![0]));
         Ok(plan)
@@ -220,14 +274,14 @@ impl Plan {
     #[doc(hidden)]
     pub fn corpus_plan(&self) -> Option<Plan> {
         let scoring = self.needed_scoring()?;
-        (scoring.scorer != Scorer::DocScore && scoring.corpus.is_none()).then(|| Plan { collector: Collector::Corpus, ..self.clone() })
+        (scoring.scorer.needs_corpus() && scoring.corpus.is_none()).then(|| Plan { collector: Collector::Corpus, ..self.clone() })
     }
 
     /// This plan, with the result of its [`Plan::corpus_plan`].
     #[doc(hidden)]
     pub fn with_corpus(&self, merged: &Partial) -> Plan {
         let corpus = Corpus::from_counts(merged.rows.values().flat_map(|row| &row.accumulators).map(|accumulator| accumulator.count));
-        Plan { scoring: self.scoring.as_ref().map(|scoring| Scoring { scorer: scoring.scorer, corpus: Some(corpus) }), ..self.clone() }
+        Plan { scoring: self.scoring.as_ref().map(|scoring| Scoring { corpus: Some(corpus), ..scoring.clone() }), ..self.clone() }
     }
 
     /// What to append to the client's request, so that another group parses it into this plan.
@@ -256,12 +310,17 @@ impl Plan {
             self.add_column(Input::Distance(vector), name)?;
         }
         self.resolve_scores(&mut options)?;
-        let Options { mut clauses, mut params, .. } = options;
+        self.payload_column = options.returns_payloads.then(|| self.add_column(Input::Payload, None)).transpose()?;
+        let Options { mut clauses, params, .. } = options;
         if self.verb == Verb::Search {
             // Its options are not a pipeline: the limit applies last.
             let limit = clauses.extract_if(.., |clause| matches!(clause, Clause::Limit(..))).last();
             clauses.push(limit.unwrap_or(Clause::Limit(0, 10)));
         }
+        self.add_steps(clauses, params)
+    }
+
+    pub(super) fn add_steps<'a>(&mut self, clauses: Vec<Clause<'a>>, mut params: Params<'a>) -> Result<()> {
         for clause in clauses {
             let step = match clause {
                 Clause::Load(fields) => {
@@ -275,6 +334,10 @@ impl Plan {
                 Clause::Apply(text, name) => {
                     let (expression, name) = (self.expression(text, &mut params)?, Some(name));
                     let known = self.names.iter().position(|known| *known == name);
+                    if let Some(input @ Input::AllMatches(_)) = known.filter(|_| !self.is_grouped()).map(|column| &mut self.inputs[column])
+                    {
+                        *input = Input::Unset;
+                    }
                     Step::Row(RowStep::Apply(expression, known.map_or_else(|| self.add_column(Input::Unset, name), Ok)?))
                 }
             };
@@ -288,10 +351,15 @@ impl Plan {
         let (is_search, has_words) = (self.verb == Verb::Search, !self.query.words.is_empty());
         let is_ordered = self.query.knn.is_some() || options.clauses.iter().any(|clause| matches!(clause, Clause::Sort(_)));
         let may_rank = self.schema.rules > FeatureLevel::V3 || options.returns_scores || options.scorer.is_some();
-        let is_ranked = is_search && has_words && may_rank && !is_ordered;
+        let has_own_scores = self.schema.score_field.is_some() || !options.payload.is_empty();
+        let is_ranked = is_search && (has_words || has_own_scores) && may_rank && !is_ordered;
         if is_ranked || options.returns_scores {
-            let scorer = options.scorer.map_or(Ok(Scorer::Bm25), Scorer::parse)?;
-            self.scoring = Some(Scoring { scorer: if has_words { scorer } else { Scorer::DocScore }, corpus: options.corpus.take() });
+            let scoring = options.scoring()?;
+            self.scoring = Some(if has_words || scoring.scorer == Scorer::Hamming {
+                scoring
+            } else {
+                Scoring { scorer: Scorer::DocScore, ..scoring }
+            });
             let column = self.add_column(Input::Score, (!is_search).then(|| "__score".into()))?;
             self.score_column = (is_search && options.returns_scores).then_some(column);
             self.steps.extend(is_ranked.then(|| Step::Sort(vec![(column, true)])));
@@ -301,7 +369,7 @@ impl Plan {
 
     fn load(&mut self, args: &mut Args<'_>) -> Result<()> {
         if self.is_grouped() {
-            return Err(Error::syntax("LOAD must come before GROUPBY"));
+            return Err(Error::syntax("LOAD cannot be applied after projectors or reducers"));
         }
         while !args.is_empty() && !self.omits_content {
             let field = name(args, "a field name")?;
@@ -311,6 +379,12 @@ impl Plan {
                 // FT.SEARCH returns numbers as they were written.
                 Some(Input::Number(at)) if self.verb == Verb::Search => Input::Field(at),
                 input => input.unwrap_or_else(|| self.stored(field)),
+            };
+            let input = match input {
+                _ if !(self.schema.is_json && self.verb == Verb::Aggregate && self.json_format == JsonFormat::All) => input,
+                Input::Field(at) | Input::Number(at) => Input::AllMatches(self.schema.fields[at].identifier.clone()),
+                Input::Stored(path) => Input::AllMatches(path),
+                _ => input,
             };
             if !self.names.contains(&alias) {
                 self.add_column(input, alias)?;
@@ -330,6 +404,7 @@ impl Plan {
             {
                 self.inputs[column] = Input::Folded(at);
             }
+            self.sort_column = Some(column);
             order.push((column, args.one_of(&["ASC", "DESC"]) == Some("DESC")));
         }
         Ok(order)
@@ -337,11 +412,12 @@ impl Plan {
 
     fn grouping(&mut self, keys: &[&[u8]], reducers: Vec<ReduceClause<'_>>) -> Result<Grouping> {
         let columns = keys.iter().map(|key| self.column(key)).collect::<Result<Vec<_>>>()?;
-        let mut names: Vec<_> = columns.iter().map(|column| self.names[*column].clone()).collect();
+        let mut names =
+            Vec::from_iter(keys.iter().map(|key| Some(String::from_utf8_lossy(key.strip_prefix(b"@").unwrap_or(key)).into_owned())));
         let mut grouping = Grouping::new(columns);
         for ReduceClause { reducer, inputs, name } in reducers {
             if names.iter().flatten().any(|other| *other == name) {
-                return Err(Error::syntax(format!("duplicate column {}", quoted(&name))));
+                return Err(Error::syntax(format!("Property {} specified more than once", ticked(&name))));
             }
             grouping.add_reducer(reducer, inputs.into_iter().map(|name| self.column(name)).collect::<Result<_>>()?);
             names.push(Some(name));
@@ -359,17 +435,24 @@ impl Plan {
         let name = String::from_utf8_lossy(name.strip_prefix(b"@").unwrap_or(name));
         let is_named = self.verb == Verb::Aggregate;
         if let Some(column) = self.names.iter().position(|known| is_named && known.as_deref() == Some(&name)) {
-            return Ok(column);
+            return match self.inputs.get(column).filter(|_| !self.is_grouped()) {
+                Some(Input::AllMatches(path)) => {
+                    let first = Input::Stored(path.clone());
+                    let known = self.inputs.iter().position(|input| matches!(input, Input::Stored(other) if other == path));
+                    known.filter(|known| self.names[*known].is_none()).map_or_else(|| self.add_column(first, None), Ok)
+                }
+                _ => Ok(column),
+            };
         }
         if self.is_grouped() {
-            return Err(Error::syntax(format!("{} is not a result of the preceding GROUPBY", quoted(&*name))));
+            return Err(Error::syntax(format!("Property {} not loaded nor in pipeline", ticked(&*name))));
         }
         let input = self.input(&name).or_else(|| (is_named && self.loads_all).then(|| self.stored(&name)));
-        let input = input.ok_or_else(|| Error::syntax(format!("field {} is neither in the schema nor loaded", quoted(&*name))))?;
+        let input = input.ok_or_else(|| Error::syntax(format!("Property {} not loaded nor in schema", ticked(&*name))))?;
         self.add_column(input, is_named.then(|| name.into_owned()))
     }
 
-    fn add_column(&mut self, input: Input, name: Option<String>) -> Result<usize> {
+    pub(super) fn add_column(&mut self, input: Input, name: Option<String>) -> Result<usize> {
         if !self.is_grouped() {
             self.inputs.push(input);
         }
@@ -380,6 +463,9 @@ impl Plan {
     fn input(&self, name: &str) -> Option<Input> {
         if let Some(vector) = self.query.vectors.iter().rfind(|vector| vector.alias.as_deref() == Some(name)) {
             return Some(Input::Distance(vector.clone()));
+        }
+        if self.form == Form::Hybrid && ["__score", "__combined_score"].contains(&name) {
+            return Some(Input::Fused);
         }
         let Some(position) = self.schema.position(name.as_bytes()) else { return (name == "__key").then_some(Input::Key) };
         Some(match self.schema.fields[position].kind {

@@ -5,21 +5,20 @@ use super::plan::{Collector, Input, Order};
 use super::row::{Budget, Cell, Row, Value};
 use super::score::Scores;
 use crate::index::documents::{items, numbers};
-use crate::index::extract::each_term;
+use crate::index::extract::{PAYLOAD_CELL, each_term};
 use crate::index::{DocId, View};
-use crate::limits::{SLICE_UNITS, UNIT_BYTES};
+use crate::limits::{PROCESSING_FACTOR, SLICE_UNITS, UNIT_BYTES};
 use crate::schema::Kind;
-use crate::source::{self, Stored};
-use crate::text::fold_case;
-use crate::{Hash, Partial, Plan, Source};
+use crate::source::{self, JsonFormat, Stored};
+use crate::text::{self, fold_case};
+use crate::{Hash, Partial, Plan, Source, Verb};
 use roaring::RoaringBitmap;
 use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use store::Result;
 
 /// How much a slice copies.
 const SLICE_BYTES: usize = 4 * SLICE_UNITS * UNIT_BYTES;
-/// Splitting text into words or formatting JSON takes about this much longer than copying it.
-const PROCESSING_FACTOR: usize = 16;
 
 pub(super) struct Reader<'a, S> {
     pub(super) plan: &'a Plan,
@@ -33,8 +32,10 @@ impl<S: Source> Reader<'_, S> {
     pub(super) fn collect(&self, matches: &RoaringBitmap, result: &mut Partial) -> Result<RoaringBitmap> {
         let (mut key, mut bytes, mut best, mut rest) = (Vec::new(), 0, Vec::new(), matches.iter());
         let factor = if self.plan.schema.is_json || !self.plan.markup.is_empty() { PROCESSING_FACTOR } else { 1 };
-        let mut rejected = 0;
+        let (mut rejected, units_before) = (0, self.source.path_units());
+        let is_spent = |units_before: usize| self.source.path_units() - units_before >= SLICE_UNITS;
         while bytes < SLICE_BYTES
+            && !is_spent(units_before)
             && let Some(id) = rest.next()
         {
             let budget = &mut Budget::default();
@@ -61,11 +62,12 @@ impl<S: Source> Reader<'_, S> {
         if let Collector::Top(_, count) = self.plan.collector {
             // Best first, so that no row is read only to be displaced by another of this batch.
             best.sort_unstable();
+            let units_before = self.source.path_units();
             bytes = 0;
             for (key, id) in best {
                 if !result.admits(&key, count) {
                     break;
-                } else if bytes >= SLICE_BYTES {
+                } else if bytes >= SLICE_BYTES || is_spent(units_before) {
                     postponed.insert(id);
                 } else {
                     let mut row = self.row(id)?;
@@ -150,17 +152,27 @@ impl<S: Source> Reader<'_, S> {
         });
         let field_of = |name: &[u8]| schema.fields.iter().position(|field| field.kind == Kind::Text && field.identifier.as_bytes() == name);
         let content = row.content.iter_mut().filter_map(|(name, text)| Some((field_of(name)?, text)));
-        let mut bytes = 0;
+        // A field may be returned under many names.
+        let (mut bytes, mut done) = (0, BTreeMap::<usize, &Vec<u8>>::new());
         columns.chain(content).try_for_each(|(field, text)| {
-            markup.apply(self.index, &query.words, field, text)?;
+            match done.get(&field) {
+                Some(marked) => text.clone_from(marked),
+                None => markup.apply(self.index, &query.words, field, text)?,
+            }
             bytes += text.len();
+            done.insert(field, text);
             check_size(bytes)
         })
     }
 
     fn cell<'a, H: Hash + 'a>(&'a self, id: DocId, column: usize, stored: impl FnOnce() -> Option<&'a Stored<'a, H>>) -> Result<Value<'a>> {
         let (document, fields) = (&self.index.documents[id], &self.plan.schema.fields);
-        let read = |identifier: &str| stored().map_or(Ok(Cell::Missing), |stored| stored.value(identifier, self.plan.json_format));
+        let format = match self.plan.inputs[column] {
+            Input::AllMatches(_) => JsonFormat::All,
+            _ if self.plan.verb == Verb::Aggregate => JsonFormat::FirstTyped,
+            _ => self.plan.json_format,
+        };
+        let read = |identifier: &str| stored().map_or(Ok(Cell::Missing), |stored| stored.value(identifier, format));
         let cell = match &self.plan.inputs[column] {
             Input::Key => Some(Cell::Bytes(document.key().into())),
             Input::Tag(field) => document.value(*field).and_then(|cell| items(cell).next()).map(|value| Cell::Bytes(value.into())),
@@ -172,10 +184,22 @@ impl<S: Source> Reader<'_, S> {
             Input::Number(field) => document.value(*field).and_then(|cell| numbers(cell).next()).map(Cell::Number),
             Input::Field(field) => return read(&fields[*field].identifier),
             Input::Folded(field) => read(&fields[*field].identifier)?.text().map(|text| Cell::Bytes(fold_case(&text).into_owned().into())),
-            Input::Stored(identifier) => return read(identifier),
+            Input::Stored(identifier) | Input::AllMatches(identifier) => return read(identifier),
             Input::Distance(query) => query.distance(self.index, id).map(Cell::Distance),
             Input::Score => Some(Cell::Number(self.scores.get(id))),
-            Input::Unset => None,
+            Input::Payload => document.value(fields.len() + PAYLOAD_CELL).map(|payload| Cell::Bytes(payload.into())),
+            Input::KeyLength => Some(Cell::Number(document.key().len() as f64)),
+            Input::SimilarTerms => {
+                let mut terms = BTreeSet::new();
+                for (_, word) in self.plan.spelling.iter().flat_map(|check| &check.words) {
+                    for &field in &word.fields {
+                        let matcher = word.matcher(self.index, field);
+                        terms.extend(text::terms(document.value(field).unwrap_or_default()).filter(|term| matcher.matches(term)));
+                    }
+                }
+                Some(Cell::list(terms))
+            }
+            Input::Unset | Input::Fused | Input::Similarity => None,
         };
         Ok(cell.unwrap_or(Cell::Missing))
     }

@@ -6,7 +6,7 @@ use super::group::Accumulator;
 use crate::args::{at_most, parse_number};
 use crate::index::documents::{items, push_cell};
 use crate::index::ordinal;
-use crate::limits::UNSLICED_UNITS_MAX;
+use crate::limits::{UNIT_BYTES, UNSLICED_UNITS_MAX};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::borrow::Cow;
 use store::Result;
@@ -22,7 +22,12 @@ pub(crate) enum Cell<B> {
     Computed(f64),
     /// Strings, as [`items`] reads them.
     List(B),
+    /// A number of a JSON document as text, which may be more precise than an `f64`.
+    Digits(B),
 }
+
+/// From here on, an `f64` cannot hold every integer.
+pub(crate) const EXACT_INTEGER_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 pub(crate) type Value<'a> = Cell<Cow<'a, [u8]>>;
 
@@ -51,11 +56,13 @@ impl<B: AsRef<[u8]>> Cell<B> {
             Cell::Bytes(bytes) => Cell::Bytes(convert(bytes.as_ref())),
             Cell::Computed(number) => Cell::Computed(*number),
             Cell::List(list) => Cell::List(convert(list.as_ref())),
+            Cell::Digits(digits) => Cell::Digits(convert(digits.as_ref())),
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Cell<Vec<u8>>>() + if let Cell::Bytes(bytes) | Cell::List(bytes) = self { bytes.as_ref().len() } else { 0 }
+        size_of::<Cell<Vec<u8>>>()
+            + if let Cell::Bytes(bytes) | Cell::List(bytes) | Cell::Digits(bytes) = self { bytes.as_ref().len() } else { 0 }
     }
 
     pub(crate) fn number(&self) -> Option<f64> {
@@ -63,7 +70,7 @@ impl<B: AsRef<[u8]>> Cell<B> {
             Cell::Missing | Cell::List(_) => None,
             Cell::Number(number) | Cell::Computed(number) => Some(*number),
             Cell::Distance(distance) => Some(f64::from(*distance)),
-            Cell::Bytes(bytes) => parse_number(bytes.as_ref()),
+            Cell::Bytes(bytes) | Cell::Digits(bytes) => parse_number(bytes.as_ref()),
         }
     }
 
@@ -78,7 +85,7 @@ impl<B: AsRef<[u8]>> Cell<B> {
     pub(crate) fn text(&self) -> Option<Cow<'_, [u8]>> {
         let number = match *self {
             Cell::Missing => return None,
-            Cell::Bytes(ref bytes) => return Some(bytes.as_ref().into()),
+            Cell::Bytes(ref bytes) | Cell::Digits(ref bytes) => return Some(bytes.as_ref().into()),
             Cell::List(ref list) => return Some(Vec::from_iter(items(list.as_ref())).join(&b',').into()),
             Cell::Distance(distance) => distance.to_string(),
             Cell::Computed(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => (number as i64).to_string(),
@@ -94,7 +101,7 @@ impl<B: AsRef<[u8]>> Cell<B> {
         let start = key.len();
         // These may share a column with strings, none of which starts with these bytes.
         match self {
-            Cell::Computed(_) => key.extend([0, 2]),
+            Cell::Computed(_) | Cell::Digits(_) => key.extend([0, 2]),
             Cell::List(_) => key.extend([0, 3]),
             _ => {}
         }
@@ -106,6 +113,12 @@ impl<B: AsRef<[u8]>> Cell<B> {
             key.extend([0, 0]);
         } else if let Some(number) = self.number() {
             key.extend(ordinal(number).to_be_bytes());
+            // Integers that round to the same `f64` must remain different groups.
+            if matches!(self, Cell::Computed(_) | Cell::Digits(_)) && number.abs() >= EXACT_INTEGER_MAX {
+                key.extend(
+                    self.text().iter().flat_map(|digits| digits.iter()).chain(&[0]).map(|byte| if number < 0.0 { !byte } else { *byte }),
+                );
+            }
         }
         if is_descending {
             key[start..].iter_mut().for_each(|byte| *byte = !*byte);
@@ -113,7 +126,7 @@ impl<B: AsRef<[u8]>> Cell<B> {
     }
 }
 
-fn format_number(number: f64) -> String {
+pub(crate) fn format_number(number: f64) -> String {
     if number != 0.0 && !(1e-7..1e21).contains(&number.abs()) { format!("{number:e}") } else { (number + 0.0).to_string() }
 }
 
@@ -147,6 +160,10 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
+    pub(crate) fn spend_on(&mut self, bytes: usize) -> Result<()> {
+        self.spend(bytes / UNIT_BYTES)
+    }
+
     pub(crate) fn spend(&mut self, units: usize) -> Result<()> {
         self.spent = self.spent.saturating_add(units);
         at_most(self.spent, UNSLICED_UNITS_MAX, "operations in the steps of a query; simplify them or use fewer rows")

@@ -3,15 +3,19 @@
 use super::filter::Filter;
 use super::word::{Word, cell};
 use crate::Index;
-use crate::args::refuse;
+use crate::args::{quoted, unsupported};
+use crate::index::documents::numbers;
+use crate::index::extract::{PAYLOAD_CELL, SCORE_CELL};
 use crate::index::{DocId, View};
 use crate::schema::Kind;
 use crate::text;
 use roaring::RoaringBitmap;
 use std::sync::Arc;
-use store::{Args, Result};
+use store::{Args, Error, Result};
 
 const K1: f64 = 1.2;
+/// Redis has this one in single precision, and clients compare its scores exactly.
+const LEGACY_K1: f64 = K1 as f32 as f64;
 const B: f64 = 0.75;
 /// Redis's default `BM25STD_TANH_FACTOR`.
 const TANH_FACTOR: f64 = 4.0;
@@ -21,26 +25,41 @@ const WEIGHT_MAX: f64 = 1e12;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Scorer {
     Bm25,
-    Bm25Tanh,
+    /// With its divisor.
+    Bm25Tanh(f64),
+    /// Redis's first formula, which ignores the length of a document.
+    LegacyBm25,
     /// Divides by the count of the document's most frequent term.
     TfIdf,
     /// Divides by the document's length.
     TfIdfDocNorm,
+    /// Sums frequencies, but takes the highest of a union.
+    DisMax,
     DocScore,
+    /// Compares the document's payload with that of the query.
+    Hamming,
 }
 
 impl Scorer {
-    pub(super) fn parse(name: &[u8]) -> Result<Scorer> {
+    pub(super) fn parse(name: &[u8], tanh_factor: Option<f64>) -> Result<Scorer> {
         let name = [name];
         let args = &mut Args::new(&name);
-        match args.one_of(&["BM25STD", "BM25", "BM25STD.TANH", "TFIDF", "TFIDF.DOCNORM", "DOCSCORE"]) {
-            Some("BM25STD" | "BM25") => Ok(Scorer::Bm25),
-            Some("BM25STD.TANH") => Ok(Scorer::Bm25Tanh),
+        match args.one_of(&["BM25STD", "BM25", "BM25STD.TANH", "TFIDF", "TFIDF.DOCNORM", "DISMAX", "HAMMING", "DOCSCORE"]) {
+            Some("BM25STD") => Ok(Scorer::Bm25),
+            Some("BM25") => Ok(Scorer::LegacyBm25),
+            Some("DISMAX") => Ok(Scorer::DisMax),
+            Some("HAMMING") => Ok(Scorer::Hamming),
+            Some("BM25STD.TANH") => Ok(Scorer::Bm25Tanh(tanh_factor.unwrap_or(TANH_FACTOR))),
             Some("TFIDF") => Ok(Scorer::TfIdf),
             Some("TFIDF.DOCNORM") => Ok(Scorer::TfIdfDocNorm),
             Some(_) => Ok(Scorer::DocScore),
-            None => refuse(args, "scorer"),
+            None if args.keyword("BM25STD.NORM") => Err(unsupported("scorer 'BM25STD.NORM'")),
+            None => Err(Error::syntax(format!("No such scorer {}", quoted(name[0])))),
         }
+    }
+
+    pub(super) fn needs_corpus(self) -> bool {
+        !matches!(self, Scorer::DisMax | Scorer::DocScore | Scorer::Hamming)
     }
 }
 
@@ -69,6 +88,7 @@ pub(super) struct Scoring {
     pub(super) scorer: Scorer,
     /// `None` until the shards have been asked for it. All words then count the same.
     pub(super) corpus: Option<Corpus>,
+    pub(super) payload: Vec<u8>,
 }
 
 /// The scores of a batch, ordered by ID.
@@ -85,48 +105,90 @@ impl Scores {
     }
 }
 
+/// What the words of a clause add to scores. A document may occur several times.
+type Terms = Vec<(DocId, f64)>;
+
 impl Scoring {
     /// Scores documents that match `filter`.
     pub(super) fn score(&self, index: &View<'_>, filter: &Filter, matches: &RoaringBitmap) -> Scores {
         let mut scores = Scores(matches.iter().map(|id| (id, 0.0)).collect());
-        if self.scorer != Scorer::DocScore {
-            self.add_clause(index, filter, matches, 1.0, &mut scores);
+        if !matches!(self.scorer, Scorer::DocScore | Scorer::Hamming) {
+            for (id, term) in self.clause(index, filter, (matches, true), 1.0).1 {
+                let position = scores.position(id);
+                scores.0[position].1 += term;
+            }
         }
+        let schema = index.schema();
         for (id, score) in &mut scores.0 {
-            let factor = clamp(index.schema().score);
+            let document = &index.documents[*id];
+            let own = schema.score_field.as_ref().and_then(|_| numbers(document.value(schema.fields.len() + SCORE_CELL)?).next());
+            let factor = clamp(own.unwrap_or(schema.score));
             *score = match self.scorer {
-                Scorer::Bm25 => factor * *score,
-                Scorer::Bm25Tanh => (factor * *score / TANH_FACTOR).tanh(),
+                Scorer::Bm25 | Scorer::LegacyBm25 => factor * *score,
+                Scorer::Bm25Tanh(divisor) => (factor * *score / divisor).tanh(),
                 Scorer::TfIdf => factor * *score / highest_frequency(index, *id).max(1) as f64,
-                Scorer::TfIdfDocNorm => factor * *score / f64::from(index.documents[*id].length.max(1)),
+                Scorer::TfIdfDocNorm => factor * *score / f64::from(document.length.max(1)),
+                Scorer::DisMax => *score,
                 Scorer::DocScore => factor,
+                Scorer::Hamming => match document.value(schema.fields.len() + PAYLOAD_CELL) {
+                    Some(own) if own.len() == self.payload.len() && !own.is_empty() => {
+                        1.0 / (1.0 + f64::from(own.iter().zip(&self.payload).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>()))
+                    }
+                    _ => 0.0,
+                },
             };
         }
         scores
     }
 
-    /// Adds the words of a clause that all of `ids` match.
-    fn add_clause(&self, index: &View<'_>, filter: &Filter, ids: &RoaringBitmap, weight: f64, scores: &mut Scores) {
-        let mut add_if_matched = |part: &Filter| self.add_clause(index, part, &part.select(index, ids), weight, scores);
+    /// The matches of a clause among `ids`, and their terms. Every clause is tested at most once, and not at all if `all_match`.
+    fn clause(&self, index: &View<'_>, filter: &Filter, (ids, all_match): (&RoaringBitmap, bool), weight: f64) -> (RoaringBitmap, Terms) {
+        let (mut matches, mut terms) = (RoaringBitmap::new(), Terms::new());
         match filter {
             _ if ids.is_empty() => {}
-            Filter::Or(parts) => parts.iter().filter(|part| !matches!(part, Filter::Tag(..))).for_each(add_if_matched),
-            Filter::Optional(part) => add_if_matched(part),
-            Filter::And(parts) => parts.iter().for_each(|part| self.add_clause(index, part, ids, weight, scores)),
-            Filter::Weighted(factor, part) => self.add_clause(index, part, ids, clamp(weight * clamp(*factor)), scores),
-            Filter::Word(word) => self.add_word(index, word, ids, weight, scores),
-            _ => {}
+            Filter::Weighted(factor, part) => return self.clause(index, part, (ids, all_match), clamp(weight * clamp(*factor))),
+            Filter::Optional(part) => return (ids.clone(), self.clause(index, part, (ids, false), weight).1),
+            Filter::And(parts) => {
+                matches = ids.clone();
+                for part in parts {
+                    let (left, more) = self.clause(index, part, (&matches, all_match), weight);
+                    matches = left;
+                    terms.extend(more);
+                }
+                terms.retain(|(id, _)| all_match || matches.contains(*id));
+            }
+            Filter::Or(parts) => {
+                for part in parts.iter().filter(|part| !all_match || !matches!(part, Filter::Tag(..))) {
+                    let (found, more) = self.clause(index, part, (ids, false), weight);
+                    matches |= found;
+                    terms.extend(if self.scorer == Scorer::DisMax { combine(more, |a, b| a + b) } else { more });
+                }
+                if self.scorer == Scorer::DisMax {
+                    terms = combine(terms, f64::max);
+                }
+                matches = if all_match { ids.clone() } else { matches };
+            }
+            _ => {
+                matches = if all_match { ids.clone() } else { filter.select(index, ids) };
+                if let Filter::Word(word) = filter {
+                    self.add_word(index, word, &matches, weight, &mut terms);
+                }
+            }
         }
+        (matches, terms)
     }
 
-    fn add_word(&self, index: &Index, word: &Word, ids: &RoaringBitmap, weight: f64, scores: &mut Scores) {
-        let Some(slot) = word.slot else { return };
+    fn add_word(&self, index: &Index, word: &Word, ids: &RoaringBitmap, weight: f64, terms: &mut Terms) {
+        let Some(slot) = word.slot.filter(|_| !ids.is_empty()) else { return };
         let corpus = self.corpus.as_ref();
         let [documents, length] = corpus.map_or([0, 0], |corpus| [corpus.documents, corpus.length]).map(|count| count.max(1) as f64);
         // Documents may have changed since they were counted.
         let with_word = (corpus.and_then(|corpus| corpus.frequencies.get(slot)).map_or(0.0, |count| *count as f64)).clamp(1.0, documents);
-        let is_bm25 = matches!(self.scorer, Scorer::Bm25 | Scorer::Bm25Tanh);
-        let idf = if is_bm25 { ((documents - with_word + 0.5) / (with_word + 0.5)).ln_1p() } else { (1.0 + documents / with_word).log2() };
+        let idf = match self.scorer {
+            Scorer::Bm25 | Scorer::Bm25Tanh(_) => ((documents - with_word + 0.5) / (with_word + 0.5)).ln_1p(),
+            Scorer::DisMax => 1.0,
+            _ => (1.0 + documents / with_word).log2(),
+        };
         let matchers: Vec<_> = word.fields.iter().map(|field| (*field, word.matcher(index, *field))).collect();
         let counters: Vec<_> = matchers.iter().map(|(field, matcher)| (*field, matcher.counter())).collect();
         for id in ids {
@@ -134,9 +196,12 @@ impl Scoring {
                 counters.iter().map(|(field, count)| clamp(index.schema().fields[*field].weight) * count(cell(index, id, *field)) as f64);
             let frequency: f64 = weighted.sum();
             let relative_length = f64::from(index.documents[id].length) * documents / length;
-            let term = if is_bm25 { frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length)) } else { frequency };
-            let position = scores.position(id);
-            scores.0[position].1 += weight * idf * term;
+            let term = match self.scorer {
+                Scorer::Bm25 | Scorer::Bm25Tanh(_) => frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length)),
+                Scorer::LegacyBm25 => frequency / (frequency + LEGACY_K1 / 2.0 * (1.0 + length / documents)),
+                _ => frequency,
+            };
+            terms.push((id, weight * idf * term));
         }
     }
 
@@ -145,6 +210,12 @@ impl Scoring {
         let normalization = if self.scorer == Scorer::TfIdf { 8 } else { 1 };
         normalization + words.len() / 8 + 2 * words.iter().map(|word| word.cost()).sum::<usize>()
     }
+}
+
+/// Leaves one term per document.
+fn combine(mut terms: Terms, operator: fn(f64, f64) -> f64) -> Terms {
+    terms.sort_by_key(|(id, _)| *id);
+    terms.chunk_by(|a, b| a.0 == b.0).map(|same| (same[0].0, same.iter().map(|(_, term)| *term).fold(0.0, operator))).collect()
 }
 
 fn clamp(weight: f64) -> f64 {

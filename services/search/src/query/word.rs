@@ -3,6 +3,7 @@
 use crate::Index;
 use crate::index::DocId;
 use crate::index::extract::each_term;
+use crate::limits::SCANNING_CLAUSES_MAX;
 use crate::text::pattern::Pattern;
 use crate::text::{self, VALUE_BREAK};
 use memchr::memmem::Finder;
@@ -17,7 +18,7 @@ const SEARCHES_MAX: usize = 8;
 const VALUE_GAP: usize = 100;
 
 /// A word in any of some TEXT fields, or a pattern in a TAG field.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Word {
     pub(crate) fields: Vec<usize>,
     pub(crate) spelling: Spelling,
@@ -26,12 +27,14 @@ pub(crate) struct Word {
     pub(crate) slot: Option<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Spelling {
-    /// A term, and all terms with this stem.
+    /// A term, its synonyms, and all terms with one of these stems.
     Exact {
         term: Vec<u8>,
-        stem: Option<Vec<u8>>,
+        /// The stem, the phonetic code and the stems of synonyms.
+        stems: Vec<Vec<u8>>,
+        synonyms: Vec<Vec<u8>>,
     },
     Pattern(Pattern),
 }
@@ -89,8 +92,9 @@ impl<'a> Matcher<'a> {
         let dictionary = index.terms(field);
         for word in words.into_iter().filter(|word| word.fields.contains(&field)) {
             match &word.spelling {
-                Spelling::Exact { term, stem } => {
-                    let forms = stem.iter().flat_map(|stem| dictionary.with_stem(stem)).chain([&**term]);
+                Spelling::Exact { term, stems, synonyms } => {
+                    let forms =
+                        stems.iter().flat_map(|stem| dictionary.with_stem(stem)).chain(synonyms.iter().chain([term]).map(Vec::as_slice));
                     self.terms.extend(forms.filter(|form| dictionary.get(form).is_some()));
                 }
                 Spelling::Pattern(pattern) => self.patterns.push(pattern),
@@ -151,7 +155,7 @@ impl Proximity {
     fn matches(&self, index: &Index, id: DocId, fields: &[(usize, Vec<Matcher<'_>>)]) -> bool {
         // In order: the latest start of a sequence up to each position. Otherwise: the latest offset that filled it.
         let mut latest: Vec<Option<usize>> = vec![None; self.positions.len()];
-        let mut offset = 0;
+        let (mut offset, mut choices) = (0, [0; SCANNING_CLAUSES_MAX]);
         let mut tokens =
             fields.iter().flat_map(|(field, matchers)| text::tokens(cell(index, id, *field)).map(move |token| (token, matchers)));
         tokens.any(|(token, matchers)| {
@@ -161,7 +165,7 @@ impl Proximity {
                 filled.for_each(|at| latest[at] = if at == 0 { Some(offset) } else { latest[at - 1] });
                 latest[latest.len() - 1]
             } else {
-                filled.min_by_key(|at| latest[*at]).into_iter().for_each(|at| latest[at] = Some(offset));
+                assign(&mut latest, &mut choices, offset, filled.fold(0, |mask, at| mask | 1 << at));
                 latest.iter().copied().min().flatten()
             };
             start.is_some_and(|start| offset + 1 - start - latest.len() <= self.slop)
@@ -170,5 +174,26 @@ impl Proximity {
 
     pub(crate) fn cost(&self) -> usize {
         self.positions.iter().flatten().map(|word| 2 + word.cost()).sum()
+    }
+}
+
+/// Gives a new token one of the positions in `mask`, so that the oldest token possible loses its own. Others move if they fit elsewhere.
+/// `latest` has the offset of each position's token, and `choices` the mask of the positions that this token could fill.
+fn assign(latest: &mut [Option<usize>], choices: &mut [u32], offset: usize, mask: u32) {
+    if mask == 0 {
+        return;
+    }
+    // Breadth-first: each reachable position, with the index of the entry whose token would move into it.
+    let (mut reached, mut seen, mut next) = (Vec::<(usize, Option<usize>)>::new(), 0, None::<usize>);
+    while next.is_none_or(|next| next < reached.len()) {
+        let fresh = next.map_or(mask, |next| choices[reached[next].0]) & !seen;
+        seen |= fresh;
+        reached.extend((0..latest.len()).filter(|at| fresh >> at & 1 == 1).map(|at| (at, next)));
+        next = Some(next.map_or(0, |next| next + 1));
+    }
+    let mut entry = reached.iter().min_by_key(|(at, _)| latest[*at]).copied();
+    while let Some((at, from)) = entry {
+        entry = from.map(|from| reached[from]);
+        (latest[at], choices[at]) = entry.map_or((Some(offset), mask), |(from, _)| (latest[from], choices[from]));
     }
 }

@@ -57,6 +57,8 @@ const QUERIES: &[(&str, &str, &str)] = &[
     ("@body:(road light)=>{$slop: 1}", "", "1 b"),
     ("@body:(road (light | dark))=>{$inorder: true}", "", "0"),
     ("socks socks", "SLOP 1", "1 a"),
+    ("@body:(light road) @tag:{\"\"} | @body:(light road) @title:run*", "SLOP 0", "0"),
+    ("(road light) -@tag:{x}", "INORDER", "1 c"),
     ("map map", "SLOP 9", "0"),
     ("@title:road light", "", "1 c"),
     ("@title:road light", "DIALECT 1", "0"),
@@ -167,4 +169,34 @@ fn mutated_text_queries_never_panic() {
         answered += usize::from(!reply.starts_with("ERR"));
     }
     assert!(answered > 1000, "{answered}");
+}
+
+#[test]
+fn unordered_proximity_agrees_with_brute_force() {
+    fn fits(window: &[&str], used: u32, positions: &[[&str; 2]]) -> bool {
+        let [first, rest @ ..] = positions else { return true };
+        (0..window.len()).any(|at| used >> at & 1 == 0 && first.contains(&window[at]) && fits(window, used | 1 << at, rest))
+    }
+    let (mut fixture, mut rng) = (Fixture::new("t TEXT"), Rng(14));
+    for _ in 0..1500 {
+        let mut word = || ["w", "x", "y", "z"][rng.below(4)];
+        let (text, positions) = ([(); 7].map(|()| word()), [(); 4].map(|()| [word(), word()]));
+        let (slop, query) = (rng.below(2), positions.map(|[a, b]| format!("({a}|{b})")).join(" "));
+        fixture.put("a", &[("t", text.join(" ").as_bytes())]);
+        let expected = usize::from(text.windows(4 + slop).any(|window| fits(window, 0, &positions)));
+        assert_eq!(fixture.show(Verb::Search, &query, &format!("LIMIT 0 0 SLOP {slop}")), expected.to_string(), "{text:?} {query} {slop}");
+    }
+}
+
+#[test]
+fn long_text_follows_changes_and_limits_patterns() {
+    let (mut fixture, long) = (Fixture::new("t TEXT n NUMERIC"), "some words ".repeat(20_000));
+    for (last, n) in [("red", "1"), ("red", "2"), ("tan", "2")] {
+        fixture.put("a", &[("t", format!("{long}{last}").as_bytes()), ("n", n.as_bytes())]);
+        assert_eq!(fixture.show(Verb::Search, &format!("\"words {last}\" @n=={n}"), "NOCONTENT"), "1 a");
+        assert_eq!(fixture.index.documents.total_length(), 40_001);
+    }
+    assert_eq!(fixture.show(Verb::Search, "red", "NOCONTENT"), "0");
+    let fuzzy = vec![format!("%{}%", "x".repeat(100)); 32].join("|");
+    assert!(fixture.show(Verb::Search, &format!("tan ~({fuzzy})"), "").starts_with("TOOLARGE"));
 }

@@ -1,11 +1,14 @@
 //! Stemming and the default stop words.
 
 use crate::args::refuse;
+use rphonetic::{DoubleMetaphone, Encoder};
 use rust_stemmers::{Algorithm, Stemmer};
 use store::{Args, Result};
 
 /// Shorter words are not stemmed, as in Redis.
 const STEMMED_CHARS_MIN: usize = 4;
+/// Shorter words have no phonetic code, as in Redis.
+const SOUNDED_BYTES_MIN: usize = 3;
 /// Longer terms are not words of any language.
 const STEMMED_BYTES_MAX: usize = 64;
 
@@ -62,10 +65,31 @@ impl Language {
     }
 }
 
+/// The Double Metaphone code of a term, after a byte with which no term or stem starts. Only words of ASCII letters have one.
+pub(crate) fn sound(term: &[u8]) -> Option<Vec<u8>> {
+    let is_word = (SOUNDED_BYTES_MIN..=STEMMED_BYTES_MAX).contains(&term.len()) && term.iter().all(u8::is_ascii_alphabetic);
+    let code = DoubleMetaphone::new(Some(STEMMED_BYTES_MAX)).encode(str::from_utf8(term).ok().filter(|_| is_word)?);
+    (!code.is_empty()).then(|| [b"\x01", code.replace(' ', "").as_bytes()].concat())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::tests::Rng;
+
+    #[test]
+    fn every_word_has_a_sound_or_none() {
+        assert_eq!(
+            [b"jon", &b"john"[..], b"jo", "zoë".as_bytes()].map(sound),
+            [Some(b"\x01JN".into()), Some(b"\x01JN".into()), None, None]
+        );
+        let (mut rng, pieces) =
+            (Rng(9), Vec::from_iter("a b c d e g h i j l m n p r s t u w x y z ch sch gh cc ll tio wicz ier mb".split(' ')));
+        for _ in 0..50_000 {
+            let word: String = (0..1 + rng.below(5)).map(|_| pieces[rng.below(pieces.len())]).collect();
+            assert!(sound(word.as_bytes()).is_none_or(|code| !code.contains(&b' ')), "{word}");
+        }
+    }
 
     #[test]
     fn stemmers_accept_any_word() {

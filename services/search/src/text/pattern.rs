@@ -4,14 +4,14 @@ use crate::args::at_most;
 use crate::limits::PATTERN_BYTES_MAX;
 use store::Result;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Pattern {
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Vec<u8>),
     Wildcard(Box<Wildcard>),
     /// Terms within a Levenshtein distance.
-    Fuzzy(String, usize),
+    Fuzzy(Vec<char>, usize),
 }
 
 impl Pattern {
@@ -26,13 +26,13 @@ impl Pattern {
 
     pub(crate) fn fuzzy(word: &[u8], distance: usize) -> Result<Pattern> {
         at_most(word.len(), PATTERN_BYTES_MAX, "bytes in a fuzzy word")?;
-        Ok(Pattern::Fuzzy(String::from_utf8_lossy(word).into_owned(), distance))
+        Ok(Pattern::Fuzzy(String::from_utf8_lossy(word).chars().collect(), distance))
     }
 
     /// `*` matches any characters, `?` matches one, and a backslash escapes the next.
     pub(crate) fn wildcard(text: &[u8]) -> Result<Pattern> {
         at_most(text.len(), PATTERN_BYTES_MAX, "bytes in a wildcard pattern")?;
-        let mut automaton = Box::new(Wildcard { advances: [0; 256], stays: [0; 256], accepting: 1 });
+        let mut automaton = Box::new(Wildcard { text: text.into(), advances: [0; 256], stays: [0; 256], accepting: 1 });
         let mut bytes = text.iter().copied();
         while let Some(byte) = bytes.next() {
             let state = automaton.accepting;
@@ -61,21 +61,45 @@ impl Pattern {
             Pattern::Suffix(suffix) => term.ends_with(suffix),
             Pattern::Infix(infix) => memchr::memmem::find(term, infix).is_some(),
             Pattern::Wildcard(automaton) => automaton.matches(term),
-            Pattern::Fuzzy(word, distance) => str::from_utf8(term).is_ok_and(|term| {
-                term.chars().count().abs_diff(word.chars().count()) <= *distance && strsim::levenshtein(word, term) <= *distance
-            }),
+            Pattern::Fuzzy(word, distance) => is_within_edits(word, term, *distance),
         }
     }
 
     /// The work units of testing a short term.
     pub(crate) fn cost(&self) -> usize {
-        if let Pattern::Fuzzy(word, _) = self { 2 + word.len() / 4 } else { 1 }
+        if let Pattern::Fuzzy(word, _) = self { 2 + word.len().min(24) / 4 } else { 1 }
     }
 }
 
+/// Whether the Levenshtein distance is at most `max`. Only the cells within `max` of the diagonal can be that low.
+fn is_within_edits(word: &[char], term: &[u8], max: usize) -> bool {
+    let Some(term) = Some(term).filter(|term| term.len() <= 4 * (word.len() + max)).and_then(|term| str::from_utf8(term).ok()) else {
+        return false;
+    };
+    if term.chars().count().abs_diff(word.len()) > max {
+        return false;
+    }
+    let mut row: [u8; PATTERN_BYTES_MAX + 1] = std::array::from_fn(|column| column as u8);
+    for (done, next) in term.chars().enumerate() {
+        let (first, last) = (done.saturating_sub(max), word.len().min(done + 1 + max));
+        // The cell before the band is too high, except at the left edge.
+        let mut diagonal = std::mem::replace(&mut row[first], (done + 1).min(max + 1) as u8);
+        for column in first + 1..=last {
+            let substituted = diagonal + u8::from(word[column - 1] != next);
+            diagonal = row[column];
+            row[column] = substituted.min(diagonal + 1).min(row[column - 1] + 1);
+        }
+        if row[first..=last].iter().all(|edits| usize::from(*edits) > max) {
+            return false;
+        }
+    }
+    usize::from(row[word.len()]) <= max
+}
+
 /// A bit-parallel automaton. Bit `n` is the state in which `n` positions of the pattern have matched.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Wildcard {
+    pub(crate) text: Vec<u8>,
     /// By input byte, the states that move on to the next.
     advances: [u128; 256],
     /// By input byte, the states that remain.
@@ -102,6 +126,25 @@ mod tests {
             (['*', rest @ ..], _) => (0..=term.len()).any(|skipped| matches_slowly(rest, &term[skipped..])),
             ([expected, pattern @ ..], [actual, term @ ..]) => [*actual, '?'].contains(expected) && matches_slowly(pattern, term),
             _ => pattern.is_empty() && term.is_empty(),
+        }
+    }
+
+    fn edits(a: &[char], b: &[char]) -> usize {
+        let ([x, xs @ ..], [y, ys @ ..]) = (a, b) else { return a.len() + b.len() };
+        if x == y { edits(xs, ys) } else { 1 + edits(xs, ys).min(edits(a, ys)).min(edits(xs, b)) }
+    }
+
+    #[test]
+    fn the_band_agrees_with_recursion() {
+        let mut rng = Rng(10);
+        for _ in 0..5000 {
+            let [word, term] = [(); 2].map(|()| Vec::from_iter((0..rng.below(9)).map(|_| ['a', 'é', '東'][rng.below(3)])));
+            let max = rng.below(5);
+            assert_eq!(
+                is_within_edits(&word, String::from_iter(&term).as_bytes(), max),
+                edits(&word, &term) <= max,
+                "{word:?} {term:?} {max}"
+            );
         }
     }
 
