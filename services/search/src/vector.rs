@@ -111,6 +111,8 @@ fn sum<const N: usize>(convert: impl Fn([u8; N]) -> f32, vector: Encoded<'_>, ot
         }
     }
     let rest: f32 = own_rest.iter().zip(other_rest).map(|(own, other)| term(convert(*own) * vector.scale, *other)).sum();
+    // If the compiler sees how the lanes are added up, it vectorizes the loop at half the width.
+    let lanes = std::hint::black_box(lanes);
     let quarter = |lane: usize| (lanes[lane] + lanes[lane + 4]) + (lanes[lane + 8] + lanes[lane + 12]);
     [quarter(0), quarter(1), quarter(2), quarter(3)].into_iter().sum::<f32>() + rest
 }
