@@ -157,6 +157,27 @@ def memory_limits(root: Path) -> None:
         assert 0 < call(neighbor, "DBSIZE") < 60 and int(resp.info(neighbor, "stats")["evicted_keys"]) > 0
 
 
+def with_checksum(data: bytes) -> bytes:
+    crc = 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x95AC9329AC4BC9B5 if crc & 1 else 0)
+    return data + crc.to_bytes(8, "little")
+
+
+def encodings_of_redis(root: Path) -> None:
+    """Version 3 is text and version 4 is CBOR, here with a typed array. Both come as a DUMP payload and in an RDB file."""
+    with serve(root / "data", 2) as server, connect(server) as client:
+        for version, data in [(3, b'{"a":[1,2]}'), (4, b"\xa1\x61a\xd8\x40\x42\x01\x02")]:
+            value = b"\x81" + (0x45E25238DF912C00 + version).to_bytes(8) + bytes([5, len(data)]) + data + b"\0"
+            call(client, "RESTORE", f"dump{version}", 0, with_checksum(b"\x07" + value + b"\x0a\0"))
+            (root / "keys.rdb").write_bytes(with_checksum(b"REDIS0012\xfe\0\x07\x04rdb%d" % version + value + b"\xff"))
+            tool("import", root / "keys.rdb", "--to", f"127.0.0.1:{server.port}")
+            assert call(client, "JSON.MGET", f"dump{version}", f"rdb{version}", ".") == [b'{"a":[1,2]}'] * 2
+            call(client, "FLUSHALL")
+
+
 def amplified_writes(root: Path) -> None:
     """Copies for many matches are limited for a whole command, also where one match is inside another."""
     with serve(root, 2) as server, connect(server) as client:
@@ -180,7 +201,7 @@ def defragmentation(root: Path) -> None:
 
 def main() -> None:
     cases = [crash_and_backup, export_import_and_psync, failover_and_moves, access_events_and_http, memory_limits]
-    for case in [*cases, amplified_writes, defragmentation]:
+    for case in [*cases, encodings_of_redis, amplified_writes, defragmentation]:
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__, flush=True)

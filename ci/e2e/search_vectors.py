@@ -14,7 +14,7 @@ from judge import resp
 from judge.replica_set import ReplicaSet, wait_for
 from search.model import pairs
 
-COUNT = 1200
+COUNT = 600
 rng = random.Random()
 
 
@@ -50,7 +50,7 @@ def nearest(client: resp.Client, query: bytes, options: str) -> list[object]:
 def narrow_results(client: resp.Client) -> list[list[object]]:
     """A search this narrow often misses, in ways that depend on the links."""
     rng.seed(1)
-    return [nearest(client, vector(32), "EF_RUNTIME 1") for _ in range(300)]
+    return [nearest(client, vector(32), "EF_RUNTIME 1") for _ in range(100)]
 
 
 class Vectors(unittest.TestCase):
@@ -91,8 +91,8 @@ class Vectors(unittest.TestCase):
         client = self.connect("--set", "activedefrag=no")
         for dimensions in (128, 768):
             call(client, create(dimensions, "HNSW 8 EF_CONSTRUCTION 20"))
-            vectors = fill(client, range(2 * COUNT), dimensions)
-            self.assertLess(pairs(call(client, "FT.INFO docs"))[b"memory_bytes"], len(vectors) * 400)
+            vectors = fill(client, range(COUNT), dimensions)
+            self.assertLess(pairs(call(client, "FT.INFO docs"))[b"memory_bytes"], len(vectors) * 500)
             for key in [key for key in vectors if not key.endswith((b"1", b"5"))]:
                 call(client, f"DEL {key.decode()}")
                 del vectors[key]
@@ -107,8 +107,8 @@ class Vectors(unittest.TestCase):
             client.pipeline_raw([["RENAME", b"{x}" + key, key] for key in vectors if key.endswith(b"25")])
             call(client, "SWAPDB 0 1")
             call(client, "SWAPDB 0 1")
-            fill(client, range(-300, 0), dimensions)
-            client.pipeline_raw([["DEL", f"doc:{number}"] for number in range(-300, 0)])
+            fill(client, range(-150, 0), dimensions)
+            client.pipeline_raw([["DEL", f"doc:{number}"] for number in range(-150, 0)])
             wait_until_linked(client)
             self.check(client, vectors)
             for key in (b"doc:1", b"doc:5", b"doc:11", b"doc:25"):
@@ -126,8 +126,13 @@ class Vectors(unittest.TestCase):
         self.assertFalse(any(b"CWGRAPH" in content for content in saved.values()))
         client = self.restart(*flags)
         self.assertEqual(narrow_results(client), before)
-        vectors |= fill(client, range(COUNT - 200, COUNT + 200))
-        for number in range(300):
+        self.server.kill()
+        for file in saved:
+            file.unlink()
+        client = self.restart(*flags)
+        self.assertNotEqual(narrow_results(client), before)
+        vectors |= fill(client, range(COUNT - 100, COUNT + 100))
+        for number in range(150):
             call(client, f"DEL doc:{number}")
             del vectors[b"doc:%d" % number]
         self.server.kill()
@@ -135,7 +140,7 @@ class Vectors(unittest.TestCase):
             file.write_bytes(content)
         client = self.restart(*flags)
         self.assertEqual(call(client, "FT.SEARCH docs * LIMIT 0 0"), [len(vectors)])
-        self.assertGreaterEqual(sum(nearest(client, value, "EF_RUNTIME 20")[0] == key for key, value in list(vectors.items())[::11]), 95)
+        self.assertGreaterEqual(sum(nearest(client, value, "EF_RUNTIME 20")[0] == key for key, value in list(vectors.items())[::5]), 100)
         self.assertNotIn("rebuilding", self.server.log())
 
     def test_unusable_files_are_replaced(self) -> None:

@@ -100,13 +100,14 @@ class Defaults(unittest.TestCase):
         ])  # fmt: skip
         self.assertEqual(SearchIndex.from_existing("shop", redis_client=self.client).schema.to_dict(), index.schema.to_dict())
         options: dict[str, Any] = {"return_fields": ["title"], "stopwords": None}
+        linear: dict[str, Any] = {"combination_method": "LINEAR", "linear_alpha": 0.01}
         for query, expected in [
             (TextQuery("the shoes", "title", **options), "Running A"),
             (TextQuery("shoes socks", "title", text_weights={"socks": 0.1}, **options), "Running A Wool"),
             (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.1, dtype="float16", **options), "Running A Wool"),
             (AggregateHybridQuery("shoes", "title", [1, 0], "v", alpha=0.9, dtype="float16", **options), "Wool A Running"),
             (HybridQuery("shoes", "title", [0, 1], "v", combination_method="RRF", dtype="float16", **options), "Running A Wool"),
-            (HybridQuery("hat", "title", [1, 0], "v", combination_method="LINEAR", linear_alpha=0.01, dtype="float16", **options), "Wool A Running"),
+            (HybridQuery("hat", "title", [1, 0], "v", dtype="float16", **linear, **options), "Wool A Running"),
             (FilterQuery((Geo("at") == GeoRadius(2.35, 48.85, 5)) & (Tag("kinds") != "sport"), ["title"]), "Wool"),
             (FilterQuery(Text("title") % "%%sokcs%%", ["title"]), "Wool"),
         ]:
