@@ -143,6 +143,27 @@ class Estimates(Case):
         self.assertEqual([node["Node Type"] for node in explain(self.db, "delete from e")], ["ModifyTable", "Seq Scan"])
         self.assertEqual(outcome(self.db, "explain (format xml) select 1"), "0A000")
 
+    def test_analyze_measures_every_operator(self) -> None:
+        self.db.execute("""create table m (id int primary key, n int); insert into m select g, g % 3 from generate_series(1, 9) g;
+            create table p (id int) partition by list (id);
+            create table p1 partition of p for values in (1); create table p2 partition of p for values in (2)""")
+        expected = {
+            "select distinct n from m where id > 1 order by n limit 1 offset 1": [1, 2, 4, 8],
+            "select sum(n) from m where n = 1": [1, 3],
+            "select n from m where id = 1": [1],
+            "select * from m where n = 5 for update": [0, 0],
+            "select * from m x left join m y on y.id = x.n where x.id = 3": [1, 1, 0],
+            "update m set n = n where id = 1": [1, 1],
+            "update m set n = m.n from m x where x.n = m.n + 1": [6, 18, 9, 9],
+            "insert into p values (1), (2), (2)": [3, 3],
+            "insert into p select 1 from m order by n limit 2": [2, 2, 2, 9],
+            "delete from p": [5, 5, 3, 2],
+        }
+        for sql, rows in expected.items():
+            with self.subTest(sql):
+                plan = explain(self.db, sql, analyze=True)
+                self.assertEqual([(node["Actual Rows"], node["Actual Loops"]) for node in plan], [(count, 1) for count in rows])
+
 
 class Cache(Case):
     def create(self, name: str) -> None:

@@ -24,14 +24,13 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::{Context, ExplainOptions, PlanNode, QueryEngine, RowStream};
+use sql_executor::{Context, ExplainOptions, PlanNode, PlanReport, QueryEngine, RowStream};
 pub use sql_planner::STACK_SIZE;
 use sql_planner::schema::{Oid, Table, TableKind};
 use sql_planner::{OutputColumn, Query};
 use sql_types::{Datum, MemoryPool, Result};
 use tokio::sync::Semaphore;
 
-use crate::batch::Batches;
 use crate::cache::ColumnCache;
 use crate::operator::Tree;
 use crate::optimizer::Feedback;
@@ -82,36 +81,47 @@ impl Analytics {
     }
 }
 
-fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<Batches> {
-    Ok(execution.run(plan, &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)))?)
+fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<RowStream> {
+    let (types, memory) = (Vec::from_iter(query.columns.iter().map(|column| column.ty)), execution.context.memory().clone());
+    let batches = execution.run(plan, &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)))?;
+    let pieces = batches.map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));
+    let rows = pieces.try_flatten().map(move |batch: error::Result<batch::Batch>| {
+        let batch = batch?;
+        memory.check(batch.size())?;
+        Ok(batch.to_rows(&types)?)
+    });
+    Ok(rows.boxed())
+}
+
+fn report(query: &Query, plan: Tree, execution: Arc<Execution>) -> PlanReport {
+    let outputs = query.columns.iter().map(|column| (column.id, column.ty)).collect();
+    Box::new(move || Ok(explain::explain(&plan, outputs, &execution)?))
 }
 
 #[async_trait]
 impl QueryEngine for Analytics {
     async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream> {
         let (plan, execution) = self.plan(query, context, false).await?;
-        let (types, memory) = (Vec::from_iter(query.columns.iter().map(|column| column.ty)), context.memory().clone());
-        let pieces = run(query, &plan, &execution)?.map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));
-        let rows = pieces.try_flatten().map(move |batch: error::Result<batch::Batch>| {
-            let batch = batch?;
-            memory.check(batch.size())?;
-            Ok(batch.to_rows(&types)?)
-        });
-        Ok(rows.boxed())
+        run(query, &plan, &execution)
     }
 
     async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, _verbose: bool) -> Result<Vec<String>> {
         let started = Instant::now();
-        let plan = self.describe(query, context, analyze).await?;
-        Ok(plan.render(ExplainOptions::new(analyze), None, Some(started.elapsed())))
-    }
-
-    async fn describe(&self, query: &Query, context: &Arc<Context>, analyze: bool) -> Result<PlanNode> {
         let (plan, execution) = self.plan(query, context, analyze).await?;
         if analyze {
             run(query, &plan, &execution)?.try_for_each(|_| async { Ok(()) }).await?;
         }
-        Ok(explain::explain(&plan, query.columns.iter().map(|column| (column.id, column.ty)).collect(), &execution)?)
+        Ok(report(query, plan, execution)()?.render(ExplainOptions::new(analyze), None, Some(started.elapsed())))
+    }
+
+    async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
+        let (plan, execution) = self.plan(query, context, false).await?;
+        report(query, plan, execution)()
+    }
+
+    async fn measure(&self, query: &Query, context: &Arc<Context>) -> Result<(RowStream, PlanReport)> {
+        let (plan, execution) = self.plan(query, context, true).await?;
+        Ok((run(query, &plan, &execution)?, report(query, plan, execution)))
     }
 
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {

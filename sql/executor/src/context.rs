@@ -12,6 +12,7 @@ use sql_storage::{Transaction, User};
 use sql_types::{Datum, Error, Result};
 
 use crate::dml::{AfterEvents, Compound};
+use crate::explain::Meter;
 use crate::layout::{self, record};
 use crate::scope::{Scope, SessionState};
 use crate::settings::Values;
@@ -34,6 +35,8 @@ pub struct Context {
     pub(crate) after: Mutex<AfterEvents>,
     /// Whether a routine or trigger that can write has run.
     pub(crate) has_nested: AtomicBool,
+    /// Set for `EXPLAIN ANALYZE`.
+    pub(crate) meter: OnceLock<Meter>,
     system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
     this: Weak<Self>,
@@ -50,6 +53,7 @@ impl Context {
             compound: OnceLock::new(),
             after: Mutex::default(),
             has_nested: AtomicBool::new(false),
+            meter: OnceLock::new(),
             system_rows: Mutex::default(),
             parameters,
             this: this.clone(),

@@ -17,7 +17,7 @@ use crate::notifications::Listeners;
 use crate::scope::SessionState;
 use crate::statistics::Samples;
 use crate::usage::{Advisor, Statements};
-use crate::{Catalog, Context, PlanNode, RowStream, layout, leave_io_thread, lock};
+use crate::{Catalog, Context, PlanNode, PlanReport, RowStream, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
 const DEFAULT_DATABASE_OID: Oid = 5;
@@ -37,10 +37,17 @@ pub trait QueryEngine: Send + Sync {
     /// Describes the plan of a query, after running it if `analyze` is set.
     async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, verbose: bool) -> Result<Vec<String>>;
 
-    /// Like [`Self::explain`], as a tree.
+    /// Like [`Self::explain`] without running the query, as a tree.
     #[doc(hidden)]
-    async fn describe(&self, query: &Query, context: &Arc<Context>, analyze: bool) -> Result<PlanNode> {
-        Ok(PlanNode::new(&self.explain(query, context, analyze, false).await?.join("\n"), Default::default(), Vec::new()))
+    async fn describe(&self, query: &Query, context: &Arc<Context>) -> Result<PlanNode> {
+        Ok(PlanNode::new(&self.explain(query, context, false, false).await?.join("\n"), Default::default(), Vec::new()))
+    }
+
+    /// Like [`Self::query`], and measures the operators.
+    #[doc(hidden)]
+    async fn measure(&self, query: &Query, context: &Arc<Context>) -> Result<(RowStream, PlanReport)> {
+        let plan = self.describe(query, context).await?;
+        Ok((self.query(query, context).await?, Box::new(|| Ok(plan))))
     }
 
     /// Looks up a table of `pg_catalog` or `information_schema`.

@@ -61,7 +61,7 @@ pub use crate::catalog::Property;
 pub use crate::context::Context;
 pub use crate::dml::CopyIn;
 #[doc(hidden)]
-pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, expr_text, sort_key_text};
+pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text};
 #[doc(hidden)]
 pub use crate::inheritance::{inherited_constraint, inherited_index};
 pub use crate::instance::{Instance, Limits, QueryEngine};

@@ -12,7 +12,7 @@ use sql_storage::View;
 use sql_types::{Datum, Result, quote_ident};
 
 use crate::access::AccessPath;
-use crate::explain::expr_text;
+use crate::explain::{Stage, expr_text};
 use crate::short::{SHORT_READ_BYTES, are_short};
 use crate::table_scan::REQUEST_COST;
 use crate::{Catalog, Context, Estimate, PlanNode, Row, Scan, layout, leave_io_thread};
@@ -106,7 +106,10 @@ impl Lookup {
             if !is_match {
                 row[step.columns.clone()].fill(Datum::Null);
             }
-            if !((is_match || step.optional.is_some()) && holds(&step.filter, &row)?) {
+            let passes = (is_match || step.optional.is_some()) && holds(&step.filter, &row)?;
+            context.count_rows(step, Stage::Scan, is_match.into());
+            context.count_rows(step, Stage::Output, passes.into());
+            if !passes {
                 return Ok(Vec::new());
             }
         }
@@ -128,17 +131,17 @@ impl Lookup {
             };
             let mut node = Scan { path: step.path.clone(), columns: step.wanted.clone() }.explain(estimate(1.0), &condition, context);
             if let Some(earlier) = earlier {
-                node = PlanNode::new("Nested Loop", estimate(f64::from(count)), vec![earlier, node]);
+                node = PlanNode::new("Nested Loop", estimate(f64::from(count)), vec![earlier, context.measured(step, Stage::Scan, node)]);
                 node.identity.push(("Join Type", if step.optional.is_some() { "Left" } else { "Inner" }.into()));
                 node.title += if step.optional.is_some() { " Left Join" } else { "" };
             }
             for (label, tests) in [("Join Filter", step.optional.clone().unwrap_or_default()), ("Filter", step.filter.clone())] {
                 node.details.extend((!tests.is_empty()).then(|| (label, expr_text(&Expr::and(tests), &name, context).into())));
             }
-            Some(node)
+            Some(context.measured(step, Stage::Output, node))
         });
         let plan = plan.expect("a lookup has a table");
-        if self.limit.is_some() { PlanNode::new("Limit", plan.estimate, vec![plan]) } else { plan }
+        if self.limit.is_some() { PlanNode { actual: plan.actual, ..PlanNode::new("Limit", plan.estimate, vec![plan]) } } else { plan }
     }
 }
 

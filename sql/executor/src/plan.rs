@@ -10,12 +10,13 @@ use sql_types::{Function, Result, Type};
 
 use crate::access::AccessPath;
 use crate::dml::{Insert, Merge, Modify, copied_columns};
+use crate::explain::Stage;
 use crate::lookup::Lookup;
 use crate::scope::Scope;
 use crate::select::{Attempt, Select};
 use crate::short::is_plain;
 use crate::syntax::{Name, Planned, column_reference};
-use crate::{Catalog, Context, Estimate, ExplainOptions, Field, Measurement, Outcome, PlanNode, Rows, Tag};
+use crate::{Catalog, Context, Estimate, ExplainOptions, Field, Outcome, PlanNode, Rows, Tag};
 
 /// A bound statement with its access paths.
 pub(crate) struct Plan {
@@ -27,6 +28,8 @@ pub(crate) struct Plan {
     pub(crate) is_generic: bool,
     /// Whether it takes a short time for each row.
     pub(crate) is_short: bool,
+    /// Whether it reads one table and depends on no other definition.
+    pub(crate) is_self_contained: bool,
     /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only computes its input.
     pub(crate) call: Option<(Function, Vec<usize>)>,
     operation: Operation,
@@ -60,7 +63,7 @@ impl Plan {
             .modifying_ctes
             .into_iter()
             .map(|cte| Ok((Operation::new(catalog, cte.statement, checks.next().unwrap_or_default())?, cte.result)));
-        let (ctes, checks) = (ctes.collect::<Result<_>>()?, checks.next().unwrap_or_default());
+        let (ctes, checks) = (ctes.collect::<Result<Vec<_>>>()?, checks.next().unwrap_or_default());
         let operation = match (bound.statement, merge) {
             (BoundStatement::Query(query), Some(merge)) => Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?)),
             (statement, _) => Operation::new(catalog, statement, checks)?,
@@ -74,6 +77,8 @@ impl Plan {
             accesses: bound.accesses,
             is_generic: !matches_literals && !matches!(operation, Operation::Query { plan: QueryPlan::General(_), .. }),
             is_short: has_plain_input && call.is_none() && operation.is_short(),
+            is_self_contained: ctes.is_empty()
+                && matches!(&operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_plain_lookup()),
             operation,
             ctes,
             call,
@@ -112,12 +117,6 @@ impl Plan {
         self.ctes.is_empty() && self.call.is_none() && matches!(self.operation, Operation::Query { is_volatile: false, .. })
     }
 
-    /// Whether the plan reads one table and depends on no other definition.
-    pub(crate) fn is_self_contained(&self) -> bool {
-        self.ctes.is_empty()
-            && matches!(&self.operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_plain_lookup())
-    }
-
     pub(crate) async fn run(&self, context: &Context) -> Result<Outcome> {
         let (command, count, rows) =
             if self.ctes.is_empty() { self.operation.run(context).await? } else { Box::pin(self.run_compound(context)).await? };
@@ -150,20 +149,20 @@ impl Plan {
     pub(crate) async fn explain(&self, context: &Context, options: ExplainOptions) -> Result<Vec<String>> {
         ensure!(self.ctes.is_empty(), FEATURE_NOT_SUPPORTED, "EXPLAIN of a data-modifying WITH query is not supported");
         context.transaction().finish_statement().await?;
-        let mut started = Instant::now();
-        let mut plan = self.operation.describe(context, false).await?;
+        let started = Instant::now();
+        let plan = self.operation.describe(context).await?;
         let planning = started.elapsed();
-        if options.analyze {
-            started = Instant::now();
-            plan = self.operation.describe(context, true).await?;
+        if !options.analyze {
+            return Ok(plan.render(options, Some(planning), None));
         }
-        // Only the query engine measures its operators.
-        if options.analyze && plan.actual.is_none() {
-            started = Instant::now();
-            let rows = self.count_rows(context).await?;
-            plan.actual = Some(Measurement { loops: 1, rows, startup: started.elapsed(), total: started.elapsed() });
+        let _measuring = context.start_measuring();
+        context.count_rows(&self.operation, Stage::Output, self.count_rows(context).await? as usize);
+        let execution = started.elapsed() - planning;
+        let mut plan = self.operation.describe(context).await?;
+        if plan.actual.is_none() {
+            plan = context.measured(&self.operation, Stage::Output, plan);
         }
-        Ok(plan.render(options, Some(planning), options.analyze.then(|| started.elapsed())))
+        Ok(plan.render(options, Some(planning), Some(execution)))
     }
 
     async fn count_rows(&self, context: &Context) -> Result<u64> {
@@ -203,17 +202,20 @@ impl Operation {
         }
     }
 
-    async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
+    async fn describe(&self, context: &Context) -> Result<PlanNode> {
         let (operation, (table, input)) = match self {
-            Self::Query { plan, .. } => return plan.describe(context, analyze).await,
+            Self::Query { plan, .. } => return plan.describe(context).await,
             Self::Insert(insert) => ("Insert", insert.describe()),
             Self::Modify(modify) => (if modify.command() == "UPDATE" { "Update" } else { "Delete" }, modify.describe()),
             Self::Merge(merge) => ("Merge", merge.describe()),
         };
         let input = match input {
-            Input::Values => PlanNode::new("Result", Estimate { rows: 1.0, ..Estimate::default() }, Vec::new()),
+            Input::Values(rows) => {
+                let node = PlanNode::new("Result", Estimate { rows: rows.len() as f64, ..Estimate::default() }, Vec::new());
+                context.measured(rows, Stage::Output, node)
+            }
             Input::Table(path) => path.explain(context).await?,
-            Input::Query(query) => query.describe(context, false).await?,
+            Input::Query(query) => query.describe(context).await?,
         };
         let mut node = PlanNode::new("ModifyTable", input.estimate, vec![input]).on(table);
         node.identity.push(("Operation", operation.into()));
@@ -256,7 +258,7 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
 
 /// Where a DML statement gets its rows.
 pub(crate) enum Input<'a> {
-    Values,
+    Values(&'a Vec<Vec<Option<sql_planner::Expr>>>),
     Table(&'a Arc<AccessPath>),
     Query(&'a QueryPlan),
 }
@@ -290,11 +292,20 @@ impl QueryPlan {
         // The stream may be read after the session's last chance to replan, so the catalog is verified first.
         context.transaction().finish_statement().await?;
         let matched = Box::pin(crate::dml::continuous::read_views(context, query)).await?;
-        context.session().instance.engine.query(matched.as_ref().unwrap_or(query), &context.shared()).await.map(Rows::Stream)
+        let (engine, query) = (&context.session().instance.engine, matched.as_ref().unwrap_or(query));
+        let Some(meter) = context.meter.get() else { return engine.query(query, &context.shared()).await.map(Rows::Stream) };
+        let (rows, report) = engine.measure(query, &context.shared()).await?;
+        meter.add_report(self, report);
+        Ok(Rows::Stream(rows))
     }
 
-    async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
+    async fn describe(&self, context: &Context) -> Result<PlanNode> {
         let query = match self {
+            _ if let Some(report) = context.meter.get().and_then(|meter| meter.take_report(self)) => return report(),
+            Self::Simple(select) if let Some(lookup) = context.meter.get().and(select.lookup.as_ref()) => {
+                // It is the same plan, whose measurements are in the lookup.
+                return Ok(lookup.describe(context));
+            }
             Self::Lookup(lookup) => return Ok(lookup.describe(context)),
             Self::Simple(select) => match select.describe(context).await? {
                 Attempt::Done(plan) => return Ok(plan),
@@ -303,6 +314,6 @@ impl QueryPlan {
             Self::General(query) => query,
         };
         let matched = Box::pin(crate::dml::continuous::read_views(context, query)).await?;
-        context.session().instance.engine.describe(matched.as_ref().unwrap_or(query), &context.shared(), analyze).await
+        context.session().instance.engine.describe(matched.as_ref().unwrap_or(query), &context.shared()).await
     }
 }

@@ -9,6 +9,7 @@ use sql_types::{Datum, Error, Result};
 
 use crate::access::{AccessPath, Keys};
 use crate::context::restart;
+use crate::explain::Stage;
 use crate::short::SHORT_READ_BYTES;
 use crate::{Context, Row, layout, leave_io_thread};
 
@@ -103,7 +104,9 @@ impl AccessPath {
         let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
         let rows = context.follow(&keys, request).await?;
         let found = keys.iter().zip(&rows).filter_map(|(key, row)| row.as_ref().filter(|row| row.key == key));
-        found.filter_map(|row| context.decode(self.table(), row).transpose()).collect::<Result<_>>().map(Some)
+        let rows = found.filter_map(|row| context.decode(self.table(), row).transpose()).collect::<Result<Vec<_>>>()?;
+        context.count_rows(self, Stage::Scan, rows.len());
+        Ok(Some(rows))
     }
 }
 

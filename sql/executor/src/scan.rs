@@ -10,6 +10,7 @@ use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
 
 use crate::access::{AccessPath, Keys, Needs};
+use crate::explain::Stage;
 use crate::partitions::convert;
 use crate::rules::Rules;
 use crate::short::SHORT_READ_BYTES;
@@ -81,9 +82,13 @@ impl Cursor {
 
     /// The next rows that pass the filter, possibly none, or `None` at the end.
     pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
-        if self.path.rules.partitions.is_some() {
-            return self.next_of_partitions(context).await;
-        }
+        let rows =
+            if self.path.rules.partitions.is_some() { self.next_of_partitions(context).await } else { self.next_own(context).await }?;
+        context.count_rows(&*self.path, Stage::Scan, rows.as_ref().map_or(0, Vec::len));
+        Ok(rows)
+    }
+
+    async fn next_own(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
         let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
         let rows_read = rows.len();
         if let Some(filter) = if self.exact { &self.path.residual } else { &self.path.filter } {
@@ -111,7 +116,9 @@ impl Cursor {
                 self.partitions = paths.into_iter().map(|path| Self::new(path, self.view, Some(self.first_page))).collect();
             }
             while let Some(cursor) = self.partitions.front_mut() {
-                if let Some(rows) = cursor.next(context).await? {
+                let rows = cursor.next(context).await?;
+                context.count_rows(&*self.path, Stage::Partition(cursor.path.table().oid), rows.as_ref().map_or(0, Vec::len));
+                if let Some(rows) = rows {
                     return Ok(Some(rows.into_iter().map(|row| convert(row, cursor.path.table(), self.path.table())).collect()));
                 }
                 self.partitions.pop_front();

@@ -13,6 +13,7 @@ use sql_storage::View;
 use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
 
 use crate::access::AccessPath;
+use crate::explain::Stage;
 use crate::lookup::Lookup;
 use crate::row_locks::{self, Request, lock_and_recheck};
 use crate::scan::{BATCH_ROWS, Cursor};
@@ -108,23 +109,30 @@ impl Select {
         let (query, one_row) = (&self.query, Estimate { rows: 1.0, ..Estimate::default() });
         let mut node = match &self.path {
             Some(path) => path.explain(context).await?,
-            None => PlanNode::new("Result", one_row, Vec::new()),
+            None => context.measured(self, Stage::Scan, PlanNode::new("Result", one_row, Vec::new())),
         };
         let is_large = node.estimate.rows > BLOCKING_ROWS_MAX as f64 && (self.needs_sort() || !query.aggregates.is_empty());
-        if let Some(whole) = self.large_scan(context).await?.or(self.whole.as_deref().filter(|_| is_large)) {
+        // After a measured run, it is known that the query engine did not take over.
+        if context.meter.get().is_none()
+            && let Some(whole) = self.large_scan(context).await?.or(self.whole.as_deref().filter(|_| is_large))
+        {
             return Ok(Attempt::TooLarge(whole));
         }
         let blocking = Estimate { startup: node.estimate.total, ..node.estimate };
         if !query.aggregates.is_empty() {
             let total = if self.reads_extreme { node.estimate.startup } else { blocking.total };
             node = PlanNode::new("Aggregate", Estimate { startup: total, total, ..one_row }, vec![node]);
+            node = context.measured(self, Stage::Blocking, node);
         } else if let (true, Some(table)) = (self.needs_sort(), &query.table) {
             let name = |position: usize| table.columns.get(position).map(|column| quote_ident(&column.name)).unwrap_or_default();
             let keys = query.order.iter().map(|key| sort_key_text(key, &name, context)).collect();
             node = PlanNode { details: vec![("Sort Key", keys)], ..PlanNode::new("Sort", blocking, vec![node]) };
+            node = context.measured(self, Stage::Blocking, node);
         }
-        for (_, title) in [(query.lock.is_some(), "LockRows"), (query.distinct, "Unique")].into_iter().filter(|(is_used, _)| *is_used) {
-            node = PlanNode::new(title, node.estimate, vec![node]);
+        for (is_used, title, stage) in [(query.lock.is_some(), "LockRows", Stage::Lock), (query.distinct, "Unique", Stage::Unique)] {
+            if is_used {
+                node = context.measured(self, stage, PlanNode::new(title, node.estimate, vec![node]));
+            }
         }
         if query.limit.is_some() || query.offset.is_some() {
             let count = |expr: &Option<Expr>| expr.as_ref()?.eval(&[], &context.eval()).ok()?.as_int().map(|count| count as f64);
@@ -132,6 +140,7 @@ impl Select {
             let (limit, offset) = (count(&query.limit).unwrap_or(rows), count(&query.offset).unwrap_or(0.0));
             let total = startup + (total - startup) * ((limit + offset) / rows).clamp(0.0, 1.0);
             node = PlanNode::new("Limit", Estimate { rows: limit.min(rows - offset).max(1.0), startup, total }, vec![node]);
+            node = context.measured(self, Stage::Output, node);
         }
         Ok(Attempt::Done(node))
     }
@@ -265,8 +274,9 @@ impl Execution {
             let expected_rows = if select.reads_extreme { Some(1) } else { stops_early.then_some(needed) };
             self.cursor = Some(Cursor::new(path.clone(), View::Statement, expected_rows));
             self.must_lock = query.lock.is_some();
-        } else if context.passes(query.filter.as_ref(), &[]).await? {
-            self.pending.push_back(Row::new());
+        } else {
+            self.pending.extend(context.passes(query.filter.as_ref(), &[]).await?.then(Row::new));
+            context.count_rows(&**select, Stage::Scan, self.pending.len());
         }
         let rows = if !query.aggregates.is_empty() {
             Box::pin(select.aggregate(context, std::mem::take(&mut self.pending).into(), self.cursor.take())).await?.map(|row| [row].into())
@@ -280,7 +290,7 @@ impl Execution {
     }
 
     async fn next_batch(&mut self, context: &Context) -> Result<Vec<Row>> {
-        let query = &self.select.query;
+        let (select, query) = (&*self.select, &self.select.query);
         let (mut output, mut budget) = (Vec::new(), context.budget());
         while self.remaining > 0 && output.len() < BATCH_ROWS {
             if self.pending.is_empty() {
@@ -293,9 +303,11 @@ impl Execution {
             // Rows beyond the limit must be neither locked nor evaluated.
             let count = self.skip.saturating_add(self.remaining).min(self.pending.len()).min(BATCH_ROWS);
             let mut rows: Vec<_> = self.pending.drain(..count).collect();
+            context.count_rows(select, Stage::Blocking, rows.len());
             if let (true, Some(lock), Some(table)) = (self.must_lock, self.select.lock, &query.table) {
                 rows = Box::pin(lock_and_recheck(context, table, query.filter.as_ref(), rows, lock)).await?;
             }
+            context.count_rows(select, Stage::Lock, rows.len());
             for row in rows {
                 self.sorted.release(&row);
                 let row = context.values(&query.output, &row).await?;
@@ -304,6 +316,7 @@ impl Execution {
                         continue;
                     }
                     seen_budget.charge(&row)?;
+                    context.count_rows(select, Stage::Unique, 1);
                 }
                 if self.skip > 0 {
                     self.skip -= 1;
@@ -314,6 +327,11 @@ impl Execution {
                 }
             }
         }
+        for stage in [Stage::Blocking, Stage::Lock, Stage::Unique] {
+            // They have run, even if no row reached them.
+            context.count_rows(select, stage, 0);
+        }
+        context.count_rows(select, Stage::Output, output.len());
         Ok(output)
     }
 }

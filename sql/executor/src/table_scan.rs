@@ -10,7 +10,7 @@ use sql_storage::View;
 use sql_types::{Result, Type, quote_ident};
 
 use crate::access::{AccessPath, Keys, column_in};
-use crate::explain::{Estimate, PlanNode, expr_text};
+use crate::explain::{Estimate, PlanNode, Stage, expr_text};
 use crate::partitions::translate;
 use crate::scan::{Cursor, project};
 use crate::statistics::{TableStatistics, selectivity};
@@ -241,16 +241,17 @@ impl AccessPath {
         let scan = Scan { path: self.clone(), columns: (0..self.wanted.len()).filter(|position| self.wanted[*position]).collect() };
         let statistics = scan.statistics(context).await?;
         let estimate = scan.estimate(scan.extent(context, &statistics).await?, &statistics);
-        let Some(partitions) = scan.partitions(context).await? else { return Ok(scan.explain(estimate, &|_| None, context)) };
+        let Some(partitions) = scan.partitions(context).await? else {
+            return Ok(context.measured(&**self, Stage::Scan, scan.explain(estimate, &|_| None, context)));
+        };
         let mut inputs = Vec::new();
         for partition in partitions {
             let statistics = partition.statistics(context).await?;
-            inputs.push(partition.explain(
-                partition.estimate(partition.extent(context, &statistics).await?, &statistics),
-                &|_| None,
-                context,
-            ));
+            let estimate = partition.estimate(partition.extent(context, &statistics).await?, &statistics);
+            let stage = Stage::Partition(partition.path.table().oid);
+            inputs.push(context.measured(&**self, stage, partition.explain(estimate, &|_| None, context)));
         }
-        Ok(PlanNode { title: self.describe(), ..PlanNode::new("Append", estimate, inputs).on(&self.table().name) })
+        let node = PlanNode { title: self.describe(), ..PlanNode::new("Append", estimate, inputs).on(&self.table().name) };
+        Ok(context.measured(&**self, Stage::Scan, node))
     }
 }

@@ -9,6 +9,7 @@ use sql_types::{Datum, Result};
 
 use super::upsert::{Upsert, arbiters};
 use super::{Returning, Target, assigned_columns, default_values};
+use crate::explain::Stage;
 use crate::plan::{Input, QueryPlan};
 use crate::rules::{Rules, uses_sequence};
 use crate::scan::BATCH_ROWS;
@@ -75,7 +76,11 @@ impl Insert {
 
     /// For `EXPLAIN`: the table, and the query that supplies the rows.
     pub(crate) fn describe(&self) -> (&str, Input<'_>) {
-        (&self.rules.table.name, if let Source::Query(query) = &self.source { Input::Query(query) } else { Input::Values })
+        let input = match &self.source {
+            Source::Values(rows) => Input::Values(rows),
+            Source::Query(query) => Input::Query(query),
+        };
+        (&self.rules.table.name, input)
     }
 
     /// Returns the number of affected rows and the result of `RETURNING`.
@@ -90,6 +95,7 @@ impl Insert {
             Source::Values(list) => {
                 for batch in list.chunks(self.batch_rows) {
                     let rows = complete_rows(context, &self.rules, &self.columns, self.evaluate(context, batch).await?).await?;
+                    context.count_rows(list, Stage::Output, rows.len());
                     target.insert(rows, upsert.as_ref(), &mut returning).await?;
                 }
             }

@@ -1,12 +1,15 @@
 //! `EXPLAIN`: a description of a plan, and its text and JSON forms, which follow PostgreSQL's.
 
 mod expr;
+mod meter;
 
 use std::time::Duration;
 
 use serde_json::Value;
 
 pub use self::expr::{expr_text, sort_key_text};
+pub use self::meter::PlanReport;
+pub(crate) use self::meter::{Meter, Stage};
 
 /// The options of `EXPLAIN`.
 #[derive(Clone, Copy, Debug)]

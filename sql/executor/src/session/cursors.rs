@@ -53,7 +53,7 @@ pub(crate) struct Fetched {
 /// Runs a plan so that its rows can be read after later statements. If they cannot be computed that late, they are computed now.
 pub(super) async fn run_suspendable(plan: &Plan, context: &Context) -> Result<Outcome> {
     // A reader copies the transaction's writes, and costs a point query a second request.
-    if !plan.can_suspend() || plan.is_self_contained() || context.transaction().is_large() {
+    if !plan.can_suspend() || plan.is_self_contained || context.transaction().is_large() {
         return run_to_end(plan, context).await;
     }
     let (own, reader) = (context.transaction().clone(), context.transaction().reader().await?);

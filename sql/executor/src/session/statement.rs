@@ -120,7 +120,7 @@ impl Session {
     /// Whether the plan only reads tables that the transaction has locked against DDL. Reading its own writes then needs no round trip.
     fn is_protected(&mut self, plan: &Plan) -> bool {
         let locked = &self.open().guarded;
-        plan.accesses.iter().all(|access| locked.contains(&access.relation)) && plan.is_self_contained()
+        plan.is_self_contained && plan.accesses.iter().all(|access| locked.contains(&access.relation))
     }
 
     async fn redirect(&mut self, plan: &Plan, context: &Context, destination: &Destination) -> Result<Outcome> {
