@@ -37,6 +37,11 @@ class Json(unittest.TestCase):
         self.server = self.enterContext(server("--dir", self.dir, cores=cores))
         return self.enterContext(connect(self.server))
 
+    def test_a_transaction_replies_past_its_query(self) -> None:
+        for key in "defghijk":
+            lines = ["MULTI", f"JSON.SET {key} $ {{}}", "FT.SEARCH items red NOCONTENT", f"JSON.DEL {key}", "EXEC"]
+            self.assertEqual(resp.decode(self.client.pipeline_raw([line.split() for line in lines])[-1])[0], [b"OK", [1, b"a"], 1])
+
     def search(self, query: str, options: str = "NOCONTENT") -> Any:
         return self.client.call("FT.SEARCH", "items", query, *options.split(), "PARAMS", 2, "v", struct.pack("<2d", 9, 9))
 

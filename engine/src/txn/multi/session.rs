@@ -24,7 +24,6 @@ use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wal::Lsn;
 use shards::wire::Reply;
 
 const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
@@ -73,8 +72,6 @@ struct Rest {
     replies: Replies,
     /// The number of replies already emitted.
     emitted: usize,
-    /// The LSN that the replies must wait for.
-    until: Lsn,
     /// Keeps keys from being removed between an earlier step and a `CLIENT PAUSE`.
     _pending_pause: Option<Condition>,
 }

@@ -162,10 +162,11 @@ impl<K: Kernel> Core<K> {
             bytes.extend_from_slice(replies.bytes());
             return self.emit_reply(id, &bytes, until, out);
         }
+        // Only the header waits for the commit. The rest queues behind it, and may be built after that commit has been announced.
         self.emit_reply(id, &bytes, until, None);
         let pauses = |step: &Step| matches!(step, Step::Engine(request) if properties_of(request.command).action == Action::Pause);
         let pending_pause = steps.iter().any(pauses).then(|| self.shared.pending_pauses.clone());
-        self.reply_to_steps(id, Rest { steps: steps.into_iter(), replies, emitted: 0, until, _pending_pause: pending_pause });
+        self.reply_to_steps(id, Rest { steps: steps.into_iter(), replies, emitted: 0, _pending_pause: pending_pause });
     }
 
     /// Replies to the commands of an `EXEC` in order. One that waits for other cores delays the rest, so that they see its effects.
@@ -185,7 +186,7 @@ impl<K: Kernel> Core<K> {
                         Reply::new(&mut bytes, proto).error(&why);
                         continue;
                     }
-                    self.emit_reply(id, &std::mem::take(&mut bytes), rest.until, None);
+                    self.emit_reply(id, &std::mem::take(&mut bytes), Lsn(0), None);
                     let (db, sequence) = self.connection(id).map_or((request.db, 0), |conn| (conn.db, conn.sequence_next()));
                     let mut own = Vec::new();
                     self.serve(id, Request { db, ..without_blocking(request) }, &mut own);
@@ -198,7 +199,7 @@ impl<K: Kernel> Core<K> {
                 }
             }
         }
-        self.emit_reply(id, &bytes, rest.until, None);
+        self.emit_reply(id, &bytes, Lsn(0), None);
     }
 
     /// Resumes an `EXEC` after one of its commands has been answered. Returns whether the connection must wait again.
