@@ -215,7 +215,8 @@ impl Server {
             Value::Array(mut results) if *context == Context::Multi => results.pop()?,
             reply => reply,
         };
-        if let Value::Error(error) = reply { Some(error) } else { None }
+        // As in Redis, an error that passes through a script ends at its first NUL.
+        if let Value::Error(error) = reply { error.split('\0').next().map(str::to_owned) } else { None }
     }
 }
 

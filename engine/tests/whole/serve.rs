@@ -10,7 +10,7 @@ fn hello_negotiates_the_protocol() {
         a> HELLO
         = ["server" "redis" "version" "7.4.1" "proto" :2 "id" :… "mode" "standalone" "role" "master" "modules" [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []]]]
         a> hello 3 SETNAME me
-        = {"server" "redis" "version" "7.4.1" "proto" :3 "id" :… "mode" "standalone" "role" "master" "modules" []}
+        = {"server" "redis" "version" "7.4.1" "proto" :3 "id" :… "mode" "standalone" "role" "master" "modules" [{"name" "search" …} {"name" "ReJSON" …}]}
         a> CLIENT GETNAME
         = "me"
         a> GET nothing
@@ -624,7 +624,7 @@ fn server_commands() {
         a> DEBUG DIGEST
         = +0000000000000000000000000000000000000000
         a> MODULE LIST
-        = [["name" "search" "ver" :80000 "path" "" "args" []] ["name" "ReJSON" "ver" :80000 "path" "" "args" []]]
+        = [["name" "search" "ver" :80400 "path" "" "args" []] ["name" "ReJSON" "ver" :80400 "path" "" "args" []]]
         a> ACL WHOAMI
         = "default"
         a> ACL LIST

@@ -225,6 +225,8 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
     ),
     (&["FT.CREATE i# SCHEMA f TAG"], &["FT.DROPINDEX i#"]),
     (&["FT.CREATE i# SCHEMA f TAG", "FT.ALIASADD a# i#"], &["FT.ALIASDEL a#"]),
+    (&["FT.DICTADD d# a b"], &["FT.DICTDEL d# a"]),
+    (&["FT.SUGADD k# a 1", "FT.SUGADD k# b 1"], &["FT.SUGDEL k# a"]),
     (&[], &["FLUSHDB", "FLUSHALL", "SWAPDB 2 3", "FUNCTION FLUSH"]),
 ];
 
