@@ -148,6 +148,12 @@ class Commands(unittest.TestCase):
         call(client, "SELECT 1")
         self.assertEqual(call(client, "FT.DICTDUMP own"), [])
 
+    def test_a_namespace_has_one_limit_for_all_its_words(self) -> None:
+        client = self.connect()
+        call(client, "FT.CREATE a SCHEMA t TEXT")
+        client.call("FT.SYNUPDATE", "a", "g", *range(10_000))
+        refused(client, "TOOLARGE", "FT.DICTADD d " + " ".join(map(str, range(7000))))
+
     def test_suggestions_are_logged_and_replicated(self) -> None:
         primary, port = self.connect("--dir", self.dir), self.server.port
         with server() as target, connect(target) as replica:
@@ -175,6 +181,7 @@ class Commands(unittest.TestCase):
         client.pipeline_raw([["MULTI"], "FT.CREATE shown FILTER !exists(@hidden) SCHEMA a TAG".split(), ["HSET", "k", "a", 1, "hidden", 1]])
         self.assertEqual(call(client, "EXEC"), [b"OK", 2])
         self.assertEqual(call(client, "FT.SEARCH shown * LIMIT 0 0"), [0])
+        self.assertIn(b"not allowed", client.pipeline_raw([["MULTI"], ["FT.DROPINDEX", "shown", "dd"], ["DISCARD"]])[1])
         call(client, "DEBUG SET-ACTIVE-EXPIRE 0")
         call(client, "HPEXPIRE k 50 FIELDS 1 hidden")
         wait_for("the TTL to pass", lambda: call(client, "FT.SEARCH shown * LIMIT 0 0") == [1])

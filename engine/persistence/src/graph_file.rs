@@ -4,7 +4,7 @@
 //! snapshot file, with checksums and encryption. The first block is [`FORMAT`] and the last is [`END`]; the caller supplies the others.
 
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::data_dir::{DataDir, unfinished};
+use crate::data_dir::{DataDir, UNFINISHED, unfinished};
 use crate::recovery::{Chunks, NodeIdentity};
 use crate::server::Context;
 use crate::task::{Outcome, Rest, Task, TaskContext};
@@ -59,6 +59,8 @@ impl GraphFile {
         queue.borrow_mut().push_back(FORMAT.into());
         self.start(|ctx| async move {
             let (path, first_unused) = (directory.graph_file(header.stream.core), header.core_count);
+            // A crash may have left it.
+            _ = ctx.unlink(&unfinished(&path)).await;
             let written = write(&ctx, &unfinished(&path), header, keys, queue).await;
             if written.is_ok() {
                 ctx.ask(FileRequest::Rename { from: unfinished(&path), to: path }).await?;
@@ -209,9 +211,9 @@ async fn write(ctx: &TaskContext, path: &Path, header: SegmentHeader, keys: Keyr
 /// Removes the file of `core`, and those that a server with more cores has left.
 async fn remove(ctx: &TaskContext, directory: &DataDir, first_unused: u16, core: Option<u16>) -> Ended {
     for entry in ctx.list(directory.root()).await? {
-        let owner = entry.name.strip_prefix('c').and_then(|name| name.strip_suffix(".graph")?.parse().ok());
-        if let Some(owner) = owner.filter(|owner| *owner >= first_unused || Some(*owner) == core) {
-            match ctx.unlink(&directory.graph_file(owner)).await {
+        let owner = entry.name.strip_prefix('c').and_then(|name| name.trim_end_matches(UNFINISHED).strip_suffix(".graph")?.parse().ok());
+        if owner.is_some_and(|owner: u16| owner >= first_unused || Some(owner) == core) {
+            match ctx.unlink(&directory.root().join(&entry.name)).await {
                 // Another core was quicker.
                 Err(failure) if failure.cause.kind() == ErrorKind::NotFound => {}
                 unlinked => unlinked?,

@@ -20,7 +20,7 @@ pub(super) struct Graphs {
     /// `None` without a data directory.
     file: Option<GraphFile>,
     state: State,
-    /// Whether the file may hold an index that has been dropped or flushed.
+    /// Whether the file may hold an index that has been dropped or flushed, or could not be replaced.
     pub(super) is_outdated: bool,
     /// How many snapshots had begun when the file was last brought up to date.
     snapshots_seen: u64,
@@ -72,7 +72,7 @@ impl Indexes {
 
     /// Restores or saves a block, or starts doing so if `may_start`.
     pub(crate) fn poll_graphs<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, may_start: bool) {
-        let Indexes { graphs: Graphs { file: Some(file), state, .. }, local, .. } = self else { return };
+        let Indexes { graphs: Graphs { file: Some(file), state, is_outdated, .. }, local, .. } = self else { return };
         match state {
             State::Idle | State::Unread if !may_start => return,
             State::Unread if !local.is_empty() => {
@@ -105,6 +105,7 @@ impl Indexes {
             local.iter_mut().for_each(|local| local.index.end_restore(is_whole && result.is_ok()));
             result.unwrap_or_else(|why| tracing::warn!("rebuilding the vector graphs instead of loading {why}"));
         } else {
+            *is_outdated |= result.is_err();
             result.unwrap_or_else(|why| tracing::warn!("cannot save the vector graphs to {why}"));
         }
         *state = State::Idle;
@@ -118,7 +119,7 @@ impl Indexes {
         let (snapshots, is_rested) = (cx.server.snapshots().begun(), cx.now.monotonic.since(*saved_at) >= INTERVAL_NS);
         let has_changed = changes * VECTORS_PER_CHANGE > vectors || *is_outdated;
         let is_due = (has_changed && (changes >= CHANGES_MIN || is_rested))
-            || (snapshots > *snapshots_seen && (vectors > 0 || *snapshots_seen == 0));
+            || (snapshots > *snapshots_seen && (vectors > 0 || has_changed || *snapshots_seen == 0));
         if !is_due {
             return;
         }

@@ -25,6 +25,11 @@ fn partners<'a>(pairs: &'a Pairs, first: &'a [u8]) -> impl Iterator<Item = &'a [
     pairs.range((first.into(), Arc::default())..).take_while(move |pair| *pair.0 == *first).map(|pair| &*pair.1)
 }
 
+fn check_size(entries: usize, bytes: usize) -> Result<()> {
+    at_most(entries, ENTRIES_MAX, "synonyms and dictionary words in a namespace")?;
+    at_most(bytes, BYTES_MAX, "bytes in the synonyms and dictionaries of a namespace")
+}
+
 impl Lexicon {
     /// Returns whether the word is new in its group.
     pub fn insert(&mut self, group: &[u8], word: &[u8]) -> Result<bool> {
@@ -33,8 +38,7 @@ impl Lexicon {
         if self.by_group.contains(&(group.clone(), word.clone())) {
             return Ok(false);
         }
-        at_most(self.by_group.len() + 1, ENTRIES_MAX, "synonyms of an index, or dictionary words of a namespace")?;
-        at_most(self.bytes + group.len() + word.len(), BYTES_MAX, "bytes in the synonyms of an index, or the dictionaries of a namespace")?;
+        check_size(self.by_group.len() + 1, self.bytes + group.len() + word.len())?;
         self.bytes += group.len() + word.len();
         self.by_word.insert((word.clone(), group.clone()));
         Ok(self.by_group.insert((group, word)))
@@ -67,9 +71,15 @@ impl Lexicon {
         self.by_word.iter().map(|(word, group)| (&**word, &**group))
     }
 
-    /// The other words of a word's groups, perhaps repeated.
+    /// Applies the limits of one lexicon to several together.
+    pub fn check_total<'a>(lexicons: impl Iterator<Item = &'a Lexicon>) -> Result<()> {
+        let (entries, bytes) = lexicons.fold((0, 0), |(entries, bytes), each| (entries + each.by_group.len(), bytes + each.bytes));
+        check_size(entries, bytes)
+    }
+
+    /// The words of a word's groups, including itself, perhaps repeated.
     pub(crate) fn synonyms<'a>(&'a self, word: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        partners(&self.by_word, word).flat_map(|group| self.words(group)).filter(move |other| *other != word)
+        partners(&self.by_word, word).flat_map(|group| self.words(group))
     }
 
     pub(crate) fn contains(&self, group: &[u8], word: &[u8]) -> bool {

@@ -156,8 +156,12 @@ impl Shape {
 
     /// If this boundary does not enter the other's interior, that interior is all inside or all outside, and one point of it decides.
     fn contains(&self, other: &Shape) -> bool {
+        // A vertex lies on two edges at most. More cuts come from a boundary that runs along itself, and would take cubic time.
+        let mut cuts_left = 4 * (self.vertices().count() + other.vertices().count());
         let enters = |[a, b]: [Vertex; 2]| {
             let mut cuts = Vec::from_iter(other.vertices().filter(|vertex| is_on([a, b], *vertex)).chain([a, b]));
+            let Some(left) = cuts_left.checked_sub(cuts.len()) else { return true };
+            cuts_left = left;
             cuts.sort_by(|p, q| (p[0] - a[0]).hypot(p[1] - a[1]).total_cmp(&(q[0] - a[0]).hypot(q[1] - a[1])));
             cuts.dedup();
             cuts.windows(2).any(|pair| other.locate([0, 1].map(|axis| pair[0][axis].midpoint(pair[1][axis]))) == Place::Inside)
@@ -274,6 +278,13 @@ mod tests {
                 "{a} {b}"
             );
         }
+    }
+
+    #[test]
+    fn a_boundary_that_runs_along_itself_is_given_up() {
+        let comb = format!("POLYGON(({}400 9,0 9,0 0))", String::from_iter((0..=400).map(|x| format!("{x} 0,"))));
+        assert_eq!(relations(&comb, &comb, false), [true, true, true, false]);
+        assert!(!relations(&comb, &format!("POLYGON(({}400 9,0 9,0 0))", "0 0,400 0,".repeat(200)), false)[0]);
     }
 
     #[test]

@@ -95,6 +95,8 @@ impl Catalog {
     pub fn change_lexicon<T>(&mut self, db: Db, index: &str, change: impl FnOnce(&mut Lexicon) -> Result<T, Error>) -> Result<T, Error> {
         let mut lexicon = self.lexicon(db, index).map(|known| Lexicon::clone(known)).unwrap_or_default();
         let result = change(&mut lexicon)?;
+        let others = self.lexicons.iter().filter(|((other, name), _)| *other == db && name != index.as_bytes());
+        Lexicon::check_total(others.map(|(_, other)| &**other).chain([&lexicon]))?;
         if lexicon.is_empty() {
             self.lexicons.remove(&(db, index.into()));
         } else {

@@ -63,6 +63,10 @@ pub(super) fn write_profile(plan: &Plan, page: &Page, timing: &Timing, tree: &st
     label(reply, "Profile");
     reply.map(2);
     reply.status("Shards");
+    // To clients, a shard is a server.
+    reply.array(1);
+    reply.map(1);
+    reply.status("Cores");
     reply.array(timing.cores.len());
     for &(busy_ns, matches) in &timing.cores {
         reply.map(2);

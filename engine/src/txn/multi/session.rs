@@ -164,7 +164,9 @@ impl Clients {
         let (has_room, has_quotas) = (executor.admit(Demand::Memory, now).is_ok(), executor.quotas.rule_writes());
         let settings = &executor.settings;
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
-        if command.flags.has(Flags::NO_MULTI) {
+        // It would run after the transaction's data commands, and so delete documents that were written after it.
+        let drops_documents = command.name == "ft.dropindex" && request.args().iter_from(2).any(|arg| arg.eq_ignore_ascii_case(b"DD"));
+        if command.flags.has(Flags::NO_MULTI) || drops_documents {
             multi.is_aborted = true;
             reply.error("ERR Command not allowed inside a transaction");
             return true;

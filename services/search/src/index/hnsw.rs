@@ -152,9 +152,8 @@ impl Vectors {
         let (top, base) = (usize::from(node.top_layer), self.span(0));
         self.node_bytes -= node.vector.bytes() + self.link_bytes(top);
         self.len -= u64::from(self.options.is_hnsw);
-        self.unsaved += u64::from(self.by_top_layer[top].remove(id));
+        self.unsaved += u64::from(self.by_top_layer[top].remove(id) | self.unlinked.remove(id));
         self.pending.remove(id);
-        self.unlinked.remove(id);
         self.restore.iter_mut().for_each(|restore| restore.forget(id));
         for (position, &other) in node.links.iter().enumerate() {
             let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };

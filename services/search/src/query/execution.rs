@@ -149,7 +149,8 @@ impl<T> Execution<T> {
             let document = index.documents.get(id);
             if document.is_some_and(|document| knn_field.is_none_or(|field| document.value(field).is_some())) && is_visible(id) {
                 if index.documents[id].cost() > document_cost_max {
-                    return Err(Error::too_large("the query has too many patterns or words for a document of this size"));
+                    let key = index.documents[id].key().escape_ascii();
+                    return Err(Error::too_large(format!("the query has too many patterns, words or vertices for the size of '{key}'")));
                 }
                 batch.insert(id);
             }

@@ -311,8 +311,9 @@ impl Parser<'_, '_> {
     fn expand(&mut self, scope: &[usize], term: Vec<u8>) -> Result<Spelling> {
         let language = self.syntax.language.unwrap_or(self.schema.language);
         let synonyms = self.syntax.synonyms.iter().flat_map(|lexicon| lexicon.synonyms(&term));
-        let synonyms = Vec::from_iter(synonyms.take(CLAUSES_MAX + 1).map(Vec::from));
+        let mut synonyms = Vec::from_iter(synonyms.take(CLAUSES_MAX + 1).map(Vec::from));
         self.count(synonyms.len() * scope.len(), false)?;
+        synonyms.retain(|other| *other != term);
         let words = [&term].into_iter().chain(&synonyms).filter(|_| language != Language::NONE);
         let mut stems = Vec::from_iter(words.map(|word| language.stem(word).unwrap_or_else(|| word.clone())));
         stems.extend(scope.iter().find(|field| self.schema.fields[**field].has("PHONETIC")).and_then(|_| sound(&term)));

@@ -79,6 +79,10 @@ impl Heap {
         // SAFETY: both are allocated slots of the same stride, in different pages.
         unsafe { to.copy_from_nonoverlapping(from, usize::from(stride)) };
         moved(self, new);
+        if old.is_large() {
+            // For `bytes_if_allocated`.
+            self.set_descriptor(old, super::Descriptor { body: std::ptr::null_mut(), capacity: 0, is_shared: false });
+        }
         self.free_slot(old.page(), old.slot());
         Some(new)
     }
