@@ -3,6 +3,7 @@
 mod builder;
 pub(crate) mod decimal;
 mod keys;
+mod order;
 mod stream;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use sql_types::Type;
 
 pub(crate) use self::builder::{Builder, data_type, to_array, value};
 pub(crate) use self::keys::{is_copied_into_keys, key_array, key_type, trimmed};
+pub(crate) use self::order::{Keys, compare_keys, sorted_positions};
 pub(crate) use self::stream::{Batches, Sink, produce};
 use crate::error::Result;
 

@@ -4,12 +4,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use arrow::array::{Array, ArrayRef, AsArray, DynComparator, UInt32Array, make_comparator};
+use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::buffer::NullBuffer;
-use arrow::compute::SortOptions;
 use arrow::datatypes::Int64Type;
 use datafusion_common::hash_utils;
 
+use crate::batch::Keys;
 use crate::error::Result;
 
 /// The memory that each row takes in the table.
@@ -81,7 +81,8 @@ pub(super) struct Search<'a> {
     hashes: Vec<u64>,
     /// Where each row's chain continues.
     positions: Vec<u32>,
-    comparators: Vec<DynComparator>,
+    /// Each key of the batch, with that of the table.
+    compared: Vec<[Keys; 2]>,
     /// The rows before this one are done.
     pub(super) row: usize,
 }
@@ -105,8 +106,8 @@ impl HashTable {
             (!complete.inner()).set_indices().for_each(|row| positions[row] = NONE);
         }
         let compared = keys.iter().zip(&self.keys).filter(|_| !is_integer(keys));
-        let comparators = compared.map(|(probe, own)| make_comparator(probe, own, SortOptions::default())).collect::<Result<_, _>>()?;
-        Ok(Search { table: self, hashes, positions, comparators, row: 0 })
+        let compared = compared.map(|(probe, own)| [probe, own].map(Keys::new)).collect();
+        Ok(Search { table: self, hashes, positions, compared, row: 0 })
     }
 
     pub(super) fn mark(&self, rows: &[u32]) {
@@ -133,7 +134,7 @@ impl Search<'_> {
                 }
                 let position = other as usize;
                 if table.hashes[position] == self.hashes[self.row]
-                    && self.comparators.iter().all(|compare| compare(self.row, position).is_eq())
+                    && self.compared.iter().all(|[probe, own]| probe.are_equal(self.row, own, position))
                 {
                     // Whichever search took this row goes on to the other rows with its key.
                     if wanted == Pairs::OnePerTableRow && table.matched[position].swap(true, Relaxed) {

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, UInt32Array};
-use arrow::compute::{SortColumn, SortOptions, lexsort_to_indices};
+use arrow::compute::SortOptions;
 use arrow::datatypes::SchemaRef;
 use datafusion_execution::memory_pool::{MemoryConsumer, MemoryPool, UnboundedMemoryPool};
 use datafusion_physical_expr::{LexOrdering, PhysicalSortExpr, expressions};
@@ -16,7 +15,7 @@ use sql_types::Type;
 
 use super::groups::Runs;
 use super::{Execution, Frame, project, references};
-use crate::batch::{self, Batch, Batches, Column, Sink, key_array, produce};
+use crate::batch::{self, Batch, Batches, Column, Sink, key_array, produce, sorted_positions};
 use crate::error::{Failure, Result};
 use crate::operator::{Sort, Tree};
 use crate::spill::{self, Run};
@@ -107,10 +106,7 @@ impl Sorter {
         if rows.rows == 0 {
             return Ok(());
         }
-        let positions: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows.rows as u32));
-        let keys = rows.arrays[rows.arrays.len() - self.options.len()..].iter().zip(&self.options);
-        let keys = keys.map(|(values, options)| SortColumn { values: values.clone(), options: Some(*options) });
-        let order = lexsort_to_indices(&Vec::from_iter(keys.chain([SortColumn { values: positions, options: None }])), self.fetch)?;
+        let order = sorted_positions(&rows.arrays[rows.arrays.len() - self.options.len()..], &self.options, rows.rows, self.fetch);
         let mut run = rows.take(&order)?;
         if run.rows < rows.rows {
             run = run.compact()?;

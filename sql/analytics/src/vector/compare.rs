@@ -1,14 +1,13 @@
 //! Comparisons and `IN` lists.
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Scalar};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::buffer::{BooleanBuffer, NullBuffer};
-use arrow::compute::kernels::cmp;
 use arrow::datatypes::{DataType, Int64Type};
 use sql_planner::{Comparison, Expr};
 use sql_types::{Datum, Numeric, Type};
 
 use super::{evaluate, single};
-use crate::batch::{Batch, MAX_BYTES, content_size, decimal, is_copied_into_keys, key_array, to_array};
+use crate::batch::{Batch, MAX_BYTES, compare_keys, content_size, decimal, is_copied_into_keys, key_array, to_array};
 
 fn keys(expr: &Expr, batch: &Batch) -> Option<ArrayRef> {
     let values = evaluate(expr, batch).filter(|values| !is_copied_into_keys(expr.ty) || content_size(values) <= 2 * MAX_BYTES)?;
@@ -19,21 +18,12 @@ pub(super) fn compare(comparison: Comparison, left: &Expr, right: &Expr, batch: 
     if (left.ty, right.ty) == (Type::Numeric, Type::Numeric) {
         return compare_decimals(comparison, &evaluate(left, batch)?, &evaluate(right, batch)?);
     }
-    let operand = |expr: &Expr| -> Option<Box<dyn arrow::array::Datum>> {
-        Some(match expr.as_literal().filter(|_| left.as_literal().and(right.as_literal()).is_none()) {
-            Some(value) => Box::new(Scalar::new(key_array(&single(value, expr.ty), expr.ty).ok()?)),
-            None => Box::new(keys(expr, batch)?),
-        })
+    let (comparison, left, right) = if left.as_literal().is_some() { (comparison.flip(), right, left) } else { (comparison, left, right) };
+    let right = match right.as_literal() {
+        Some(value) => key_array(&single(value, right.ty), right.ty).ok()?,
+        None => keys(right, batch)?,
     };
-    let kernel = match comparison {
-        Comparison::Eq => cmp::eq,
-        Comparison::NotEq => cmp::neq,
-        Comparison::Lt => cmp::lt,
-        Comparison::LtEq => cmp::lt_eq,
-        Comparison::Gt => cmp::gt,
-        Comparison::GtEq => cmp::gt_eq,
-    };
-    kernel(&*operand(left)?, &*operand(right)?).ok()
+    compare_keys(comparison, &keys(left, batch)?, &right)
 }
 
 fn compare_decimals(comparison: Comparison, left: &ArrayRef, right: &ArrayRef) -> Option<BooleanArray> {
