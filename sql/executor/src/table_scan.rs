@@ -24,6 +24,8 @@ pub const REQUEST_COST: f64 = 30.0;
 const RANGE_COST: f64 = 12.0;
 const ROW_COST: f64 = 0.6;
 const FETCH_COST: f64 = 1.2;
+/// In a larger table, a fetch misses the CPU's caches, and each doubling of the table adds about [`FETCH_COST`].
+const CPU_CACHED_ROWS: f64 = 200_000.0;
 /// The assumed size of a value of variable length.
 const VARIABLE_WIDTH: usize = 32;
 
@@ -203,8 +205,9 @@ impl Scan {
         rest.retain(|test| !served.contains(test));
         let read = if self.path.rules.partitions.is_some() { statistics.rows } else { extent.keys };
         let rows = read * selectivity(&rest, &|position| statistics.column(position));
-        let (requests, fetch) = if self.path.is_secondary() { (2.0, FETCH_COST) } else { (1.0, 0.0) };
-        let per_key = fetch + if extent.ranges == 0.0 { FETCH_COST } else { ROW_COST };
+        let fetch = FETCH_COST * (1.0 + (statistics.rows / CPU_CACHED_ROWS).max(1.0).log2());
+        let (requests, indirection) = if self.path.is_secondary() { (2.0, fetch) } else { (1.0, 0.0) };
+        let per_key = indirection + if extent.ranges == 0.0 { fetch } else { ROW_COST };
         let startup = requests * REQUEST_COST;
         Estimate { rows: rows.max(1.0), startup, total: startup + RANGE_COST * (extent.ranges - 1.0).max(0.0) + per_key * extent.keys }
     }
