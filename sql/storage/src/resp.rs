@@ -7,6 +7,8 @@ use std::io::{self, Write};
 /// Far above the engine's page size.
 const LENGTH_MAX: i64 = 64 << 20;
 const DEPTH_MAX: usize = 8;
+/// A smaller string is copied, so that it does not keep the input buffer alive.
+const UNCOPIED_BYTES_MIN: i64 = 32 << 10;
 
 /// Encoded arguments.
 #[derive(Default)]
@@ -147,7 +149,12 @@ impl Decoder {
                         self.input.reserve(used - self.input.len());
                         break;
                     }
-                    Some(Reply::Bytes(Bytes::copy_from_slice(&self.input[end + 1..used - 2])))
+                    if len < UNCOPIED_BYTES_MIN {
+                        Some(Reply::Bytes(Bytes::copy_from_slice(&self.input[end + 1..used - 2])))
+                    } else {
+                        let whole = self.input.split_to(std::mem::take(&mut used)).freeze();
+                        Some(Reply::Bytes(whole.slice(end + 1..whole.len() - 2)))
+                    }
                 }
                 (b'*', Some(0)) => Some(Reply::Array(Vec::new())),
                 (b'*', Some(len @ 1..=LENGTH_MAX)) if self.open.len() < DEPTH_MAX => {

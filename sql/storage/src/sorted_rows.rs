@@ -51,7 +51,15 @@ impl SortedRows {
     /// Must follow the last [`Self::push`].
     pub fn sort(&mut self, env: &dyn Env) -> Result<()> {
         let key = |item: &Item| item.row(&self.packed).0;
-        sort_interruptibly(&mut self.items, env, |a, b| a.head().cmp(&b.head()).then_with(|| key(a).cmp(key(b))))
+        sort_interruptibly(&mut self.items, env, |a, b| a.head().cmp(&b.head()))?;
+        // Rows come in the order of the primary key, with which entries end, so most ties are in order and are read only once.
+        for (number, ties) in self.items.chunk_by_mut(|a, b| a.head() == b.head()).filter(|ties| ties.len() > 1).enumerate() {
+            if number % 64 == 0 {
+                env.check_interrupt()?;
+            }
+            sort_interruptibly(ties, env, |a, b| key(a).cmp(key(b)))?;
+        }
+        Ok(())
     }
 
     /// The memory in use.
