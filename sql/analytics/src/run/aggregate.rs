@@ -56,6 +56,7 @@ impl Spec {
             state.keys.push(keys);
         }
         for (accumulators, operands) in state.accumulators.iter_mut().zip(&self.operands) {
+            self.execution.context.check_interrupt()?;
             accumulators.update(&batch.project(operands.iter().copied()), &state.groups.ids, state.groups.count)?;
         }
         let bytes = state.key_bytes + state.accumulators.iter().map(|accumulators| accumulators.size()).sum::<usize>();
