@@ -8,6 +8,7 @@ import argparse
 import os
 import statistics
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -59,11 +60,14 @@ class Benchmark:
             report("GET p99 during full scans, µs", *latencies, "no scan")
 
     def scanning_p99_us(self, server: SqlServer) -> float:
-        with ThreadPoolExecutor() as pool, server.connect() as connection:
-            busy = pool.submit(self.get_p99_us, server)
-            while not busy.done():
-                connection.execute("SELECT bid, sum(abalance) FROM pgbench_accounts GROUP BY bid")
-        return busy.result()
+        """The scans come from another process. A thread of this one would delay the measured client by holding Python's lock."""
+        with ThreadPoolExecutor() as pool, tempfile.NamedTemporaryFile("w", buffering=1) as script:
+            script.write("SELECT bid, sum(abalance) FROM pgbench_accounts GROUP BY bid\n")
+            scans = pool.submit(server.tool, "pgbench", "-n", f"-T{self.seconds + 1}", f"-f{script.name}")
+            time.sleep(0.5)
+            p99 = self.get_p99_us(server)
+            assert throughput(scans.result()) > 0
+        return p99
 
     def get_p99_us(self, server: SqlServer) -> float:
         latencies: list[float] = []
