@@ -20,6 +20,7 @@ use crate::pubsub::Interest;
 use crate::replica_set::ReplicaSet;
 use crate::scripting::host::ScriptCache;
 use crate::shares::ServerShares;
+use crate::spill::SharedSpill;
 use crate::system::SystemRecords;
 use crate::txn::one_hop::WriteAdmission;
 use auth::Access;
@@ -84,6 +85,8 @@ pub struct SharedState {
     pub(crate) ledger: Arc<MemoryLedger>,
     /// The memory of history and timers, and which namespaces are full.
     pub(crate) memory_pressure: MemoryPressure,
+    /// The spill logs, with `disk-limit`.
+    pub(crate) spill: SharedSpill,
     /// Measured fragmentation and `MEMORY PURGE` requests.
     pub(crate) defrag: DefragSignals,
     /// Users and authentication state.
@@ -198,6 +201,7 @@ impl SharedState {
             cursors: Cursors::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
+            spill: SharedSpill::default(),
             defrag: DefragSignals::default(),
             access: Access::default(),
             system: SystemRecords::default(),

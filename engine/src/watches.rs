@@ -108,7 +108,7 @@ impl Watches {
 }
 
 fn exists(shard: &Shard, (db, key): &DbKey, now: u64) -> bool {
-    shard.peek(*db, &shard.key(key), now).is_some()
+    shard.peek_metadata(*db, &shard.key(key), now).is_some()
 }
 
 #[cfg(test)]

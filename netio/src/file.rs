@@ -234,6 +234,13 @@ pub enum FileRequest {
     },
 }
 
+/// An open file that any worker can read without its event loop; see [`Kernel::blocking_file`](crate::Kernel::blocking_file).
+#[doc(hidden)]
+pub trait BlockingFile: Send + Sync {
+    /// Like [`FileRequest::Read`], on the calling thread.
+    fn read(&self, at: u64, buffer: Aligned) -> Result<Aligned, FileFailure>;
+}
+
 /// The result of a successful [`FileRequest`].
 #[derive(Debug)]
 pub enum FileDone {

@@ -257,6 +257,12 @@ pub trait Kernel: 'static {
     /// transfer or a rename across directories.
     fn file(&mut self, token: u64, request: FileRequest);
 
+    /// A handle for blocking reads, which keeps the file open. `None` if the file is not open.
+    #[doc(hidden)]
+    fn blocking_file(&self, _file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+        None
+    }
+
     /// The peer's address, or `None` for a Unix socket or a closed connection. Makes a system call, so keep it off the data path; it is
     /// meant for `CLIENT LIST`.
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr>;

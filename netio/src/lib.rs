@@ -47,6 +47,8 @@ pub use clock::{MonotonicNs, Now, WallMs, boottime_ns};
 pub use epoll::Epoll;
 pub use facts::{Facts, Feature};
 pub use fd_passing::FdChannel;
+#[doc(hidden)]
+pub use file::BlockingFile;
 pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
 pub use kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};

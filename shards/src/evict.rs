@@ -378,9 +378,9 @@ impl Shard {
                 self.history.fit(self.dbs.iter().map(Keyspace::len).sum());
                 self.heap.note_directory(before, self.history.bytes());
             }
-            self.history.remember(db, partition, entry.hash, self.record(handle).access());
+            self.history.remember(db, partition, entry.hash, self.raw_record(handle).access());
         }
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         if record.tag().is_large() {
             let bytes = self.larges.get(LargeId::of(record)).bytes(&self.heap);
             self.note_large_removed(db, bytes);

@@ -62,7 +62,7 @@ impl Shard {
     /// Briefly makes an expired but retained key visible again, because the primary is about to modify it. Returns whether it had expired.
     pub fn revive(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((_, handle)) = self.locate(db, key) else { return false };
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         if !record.is_over(now) {
             return false;
         }
@@ -136,13 +136,13 @@ impl Shard {
             let mut due = Vec::new();
             if let Some(table) = self.dbs[usize::from(db.0)].table(partition) {
                 table.visit(&mut |entry| {
-                    let record = self.record(entry.handle);
+                    let record = self.raw_record(entry.handle);
                     due.extend(record.first_expiry().filter(|at| at.0 <= now).map(|_| record.key().to_vec()));
                 });
             }
             for key in due {
                 match self.locate(db, &self.key(&key)) {
-                    Some((place, handle)) if self.record(handle).is_over(now) => self.expire_at(db, partition, place, handle),
+                    Some((place, handle)) if self.raw_record(handle).is_over(now) => self.expire_at(db, partition, place, handle),
                     Some(found) => _ = self.expire_fields(db, partition, found, usize::MAX, now),
                     None => {}
                 }
@@ -210,7 +210,7 @@ impl Shard {
     /// The earliest expiry time of a key or any of its fields, even if that time has passed.
     pub fn first_expiry(&self, db: Db, key: &Key<'_>) -> Option<u64> {
         let (_, handle) = self.locate(db, key)?;
-        self.record(handle).first_expiry().map(|at| at.0)
+        self.raw_record(handle).first_expiry().map(|at| at.0)
     }
 
     /// The number of records that deferred work has yet to process, such as those of flushed databases and cascading wheel entries.
@@ -258,7 +258,7 @@ impl Shard {
     /// Adds a record with an expiry time to the wheel, unless it is already armed.
     #[inline]
     pub(crate) fn arm(&mut self, handle: Handle, now: u64) {
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         if !record.is_armed()
             && let Some(deadline) = record.first_expiry()
         {
@@ -278,10 +278,10 @@ impl Shard {
     /// Frees a record that is no longer in any table. If it is armed, its slot becomes dead.
     #[inline]
     pub(crate) fn release(&mut self, handle: Handle) {
-        if !self.record(handle).is_armed() {
+        if !self.raw_record(handle).is_armed() {
             return self.heap.free(handle);
         }
-        let first_expiry = self.record(handle).first_expiry();
+        let first_expiry = self.raw_record(handle).first_expiry();
         self.dead.add(&mut self.heap, handle, first_expiry);
         if self.dead.count > DEAD_COUNT_SLACK + self.wheel.len() / 8 || self.dead.bytes > DEAD_BYTES_SLACK + self.heap.bytes_records() / 16
         {
@@ -303,7 +303,7 @@ impl Shard {
     /// Removes a key if it has expired, unless [`Shard::keep_expired`] is on.
     pub(crate) fn expire_if_over(&mut self, db: Db, key: &Key<'_>, now: u64) {
         if let Some((place, handle)) = self.locate(db, key)
-            && self.record(handle).is_over(now)
+            && self.raw_record(handle).is_over(now)
             && !self.keeps_expired
         {
             self.expire_at(db, key.partition(), place, handle);
@@ -321,11 +321,11 @@ impl Shard {
             if !self.disarm(handle) {
                 continue;
             }
-            if self.record(handle).first_expiry().is_none_or(|at| at.0 > now) {
+            if self.raw_record(handle).first_expiry().is_none_or(|at| at.0 > now) {
                 self.schedule(handle);
                 continue;
             }
-            let key = self.key(self.record(handle).key());
+            let key = self.key(self.raw_record(handle).key());
             let (hash, partition) = (key.hash, key.partition());
             for keyspace in self.dbs.iter().filter(|keyspace| keyspace.len() > 0) {
                 if let Some(table) = keyspace.table(partition) {
@@ -355,7 +355,7 @@ impl Shard {
             self.postpone_hidden_timer(partition, handle, now);
             return 0;
         };
-        if !self.record(handle).is_over(now) {
+        if !self.raw_record(handle).is_over(now) {
             return self.expire_fields(db, partition, (place, handle), budget, now);
         }
         self.expire_at(db, partition, place, handle);
@@ -385,7 +385,7 @@ impl Shard {
     }
 
     fn schedule(&mut self, handle: Handle) {
-        if let Some(deadline) = self.record(handle).first_expiry() {
+        if let Some(deadline) = self.raw_record(handle).first_expiry() {
             self.wheel.insert(handle.bits(), deadline.0);
             record::set_armed(self.heap.head_mut(handle), true);
         }
@@ -405,7 +405,7 @@ impl Shard {
                 if let Some(ahead) = handles.get(index + BATCH) {
                     self.heap.prefetch(*ahead);
                 }
-                self.free_large_later(handles[index]);
+                self.free_outside_record(None, handles[index]);
                 self.release(handles[index]);
             }
             handles.clear();

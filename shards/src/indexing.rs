@@ -115,7 +115,7 @@ impl Shard {
     /// Visits one bucket of a partition's keys, expired ones included. Returns the next cursor, or `None` at the end.
     pub fn scan_partition(&self, db: Db, partition: PartitionId, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32> {
         let table = self.dbs[usize::from(db.0)].table(partition).filter(|table| table.len() > 0)?;
-        table.visit_range(cursor, &mut |entry| visit(self.record(entry.handle).key()))
+        table.visit_range(cursor, &mut |entry| visit(self.raw_record(entry.handle).key()))
     }
 
     /// Reports a record that is being unlinked.

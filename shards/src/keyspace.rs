@@ -2,6 +2,7 @@
 //!
 //! An unused database costs a few machine words. Its tables are allocated with the first key.
 
+use crate::cold::stub::charged_bytes;
 use crate::key::{PARTITION_COUNT, PartitionId};
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Deadline, Record};
@@ -26,7 +27,7 @@ pub(crate) struct Keyspace {
     hashes_timed: usize,
     /// Sum of all expiry times, for the mean that `INFO` reports.
     deadline_sum: u128,
-    /// Memory used by records, excluding the elements of large collections.
+    /// Memory used by records, excluding the elements of large collections. A cold value counts as if it were in memory.
     record_bytes: usize,
 }
 
@@ -127,8 +128,8 @@ impl Keyspace {
     fn sums_of(&self, heap: &Heap, index: usize) -> (usize, u128, usize, usize) {
         let (mut timed, mut sum, mut bytes, mut hashes_timed) = (0, 0, 0, 0);
         self.tables[index].visit(&mut |entry| {
-            bytes += heap.bytes_of(entry.handle);
             let record = Record::trusted(heap.bytes(entry.handle));
+            bytes += charged_bytes(record, heap.bytes_of(entry.handle));
             hashes_timed += usize::from(record.has_field_deadlines());
             if let Some(deadline) = record.deadline() {
                 timed += 1;

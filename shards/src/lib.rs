@@ -5,6 +5,8 @@
 //! code.
 
 pub mod acl;
+#[doc(hidden)]
+pub mod cold;
 mod collection;
 pub mod command;
 mod compat;

@@ -143,7 +143,7 @@ impl Shard {
     /// The memory of a large collection's elements, or zero for any other key. O(1).
     #[doc(hidden)]
     pub fn large_bytes_of(&self, db: Db, key: &[u8], now: u64) -> usize {
-        let record = self.live_record(db, &self.key(key), now).filter(|record| record.tag().is_large());
+        let record = self.live_raw_record(db, &self.key(key), now).filter(|record| record.tag().is_large());
         record.map_or(0, |record| self.larges.get(LargeId::of(record)).element_bytes())
     }
 

@@ -7,6 +7,7 @@ mod skew;
 
 pub use skew::{Divergence, Resolution, StreamReplay};
 
+use crate::cold::Reader;
 use crate::collection::LargeId;
 use crate::command::properties::{Action, KeyspaceAction};
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
@@ -57,6 +58,15 @@ impl Shard {
         Ok(outcome)
     }
 
+    /// Starts to read the cold values that replaying an entry needs. Returns whether there is nothing to wait for.
+    #[doc(hidden)]
+    pub fn prefetch_entry(&self, entry: &Entry<'_>) -> bool {
+        let (Body::Command(words), true) = (entry.body, entry.db.0 < self.db_count()) else { return true };
+        let mut spans = Vec::new();
+        let args = words.spans(&mut spans);
+        !command_of(args).is_ok_and(|(command, _)| self.awaits_disk(command, args, entry.db, Reader::Background))
+    }
+
     /// Validates and applies an entry, leaving commands on keys to `run`.
     fn replay_with(
         &mut self,
@@ -64,6 +74,7 @@ impl Shard {
         partitions: &dyn Fn(u16) -> bool,
         run: impl FnOnce(&mut Shard, &mut LoggedCommand<'_>) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
+        self.limit_cold_copies();
         if entry.db == SYSTEM_DB {
             return self.replay_system_record(entry, partitions);
         }

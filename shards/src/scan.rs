@@ -23,11 +23,11 @@ const RANGES_PER_COUNT: usize = 10;
 
 impl Shard {
     /// Visits about `count` live records in hash order from `cursor`. A full scan visits each record that exists throughout exactly once.
-    /// Returns the next cursor, or zero at the end.
+    /// Returns the next cursor, or zero at the end. A value that is on disk appears empty.
     pub fn scan(&self, db: Db, cursor: Cursor, count: usize, now: u64, visit: &mut dyn FnMut(&Found<'_>)) -> Cursor {
         self.scan_with_expired(db, cursor, count, &mut |record| {
             if !record.is_over(now) {
-                visit(&Found::new(record));
+                visit(&Found::of_raw(record));
             }
         })
     }
@@ -62,7 +62,7 @@ impl Shard {
         let partition = PartitionId::of(slot).0;
         let mut continues = true;
         self.scan_ranges(Db(0), Cursor::at(partition, 0), partition + 1, &mut |record| {
-            if let Some(found) = record.map(Found::new)
+            if let Some(found) = record.map(Found::of_raw)
                 && continues
                 && Slot::of(found.key) == slot
                 && !found.is_over(now)
@@ -87,7 +87,7 @@ impl Shard {
             // Redraw in the same table after an empty slot, which keeps the choice uniform.
             let rng = &mut self.rng;
             let Some(entry) = (0..DRAWS_MAX).find_map(|_| table.pick(rng.next())) else { continue };
-            let record = self.record(entry.handle);
+            let record = self.raw_record(entry.handle);
             if !record.is_over(now) {
                 return Some(record.key().to_vec());
             }
@@ -106,7 +106,7 @@ impl Shard {
         let mut digest = 0;
         self.scan_ranges(db, Cursor::default(), PARTITION_COUNT, &mut |record| {
             if let Some(record) = record.filter(|record| !record.is_over(now)) {
-                digest ^= Stored { shard: self, record, now }.digest(record.key());
+                digest ^= self.digest_of_raw(record, record.key(), now);
             }
             true
         });
@@ -115,7 +115,11 @@ impl Shard {
 
     /// A digest of one value that ignores its key's name, or zero if the key does not exist.
     pub fn digest_of_value(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
-        self.stored(db, key, now).map_or(0, |value| value.digest(b""))
+        self.live_raw_record(db, key, now).map_or(0, |record| self.digest_of_raw(record, b"", now))
+    }
+
+    fn digest_of_raw(&self, record: Record<'_>, name: &[u8], now: u64) -> u64 {
+        Stored { shard: self, record: Record::trusted(&self.resolve_once(record)), now }.digest(name)
     }
 
     /// Statistics of a database's tables.
@@ -142,7 +146,7 @@ impl Shard {
             }
             let table = keyspace.table(PartitionId(partition)).expect("a partition with keys has a table");
             let next = table.visit_range(hash, &mut |entry| {
-                visit(Some(self.record(entry.handle)));
+                visit(Some(self.raw_record(entry.handle)));
             });
             match next {
                 Some(next) => hash = next,

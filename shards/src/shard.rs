@@ -5,6 +5,8 @@
 //!
 //! Export and import are in `transfer`, expiry in `expire`, scans in `scan`, and the memory limit in `evict`.
 
+use crate::cold::stub::{Stub, charged_bytes};
+use crate::cold::{Cold, Deferred, Reader};
 use crate::collection::{LargeId, Larges, PackLimits};
 use crate::defrag::{Defrag, DefragCounts};
 use crate::evict::{AccessTracker, Eviction, History, Membership, Pace, Pool, Victims};
@@ -89,6 +91,14 @@ impl<'a> Found<'a> {
             ends_at: record.ends_at(),
             is_timed: tag.is_timed(),
         }
+    }
+
+    /// Like [`Found::new`], for a raw record. The value of a stub is empty.
+    #[inline]
+    pub(crate) fn of_raw(record: Record<'a>) -> Found<'a> {
+        let Some(stub) = Stub::of(record) else { return Found::new(record) };
+        let deadline = record.deadline();
+        Found { key: record.key(), kind: stub.tag.kind(), value: &[], is_large: false, deadline, ends_at: deadline, is_timed: false }
     }
 
     /// Whether the key, or all of its fields, has expired.
@@ -226,6 +236,8 @@ pub struct Shard {
     /// Per-database quotas.
     pub(crate) bounds: Bounds,
     pub(crate) pool: Pool,
+    /// Set if the shard has a spill log.
+    pub(crate) cold: Option<Box<Cold>>,
 }
 
 impl Shard {
@@ -274,6 +286,7 @@ impl Shard {
             defrag: Defrag::default(),
             bounds: Bounds::default(),
             pool: Pool::default(),
+            cold: None,
             config,
         }
     }
@@ -309,16 +322,13 @@ impl Shard {
     /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key is removed and never returned.
     #[inline]
     pub fn read(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        let handle = self.read_handle(db, key, now)?;
-        Some(Found::new(self.record(handle)))
+        self.read_record(db, key, now).map(|(_, record)| Found::new(record))
     }
 
-    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access data unchanged.
+    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access data unchanged. A cold
+    /// value is not read, and appears empty.
     pub(crate) fn look(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
-        let no_touch = std::mem::replace(&mut self.no_touch, true);
-        let handle = self.read_handle(db, key, now);
-        self.no_touch = no_touch;
-        handle.map(|handle| Found::new(self.record(handle)))
+        self.count_lookup(db, key, now).map(|(_, handle, _)| Found::of_raw(self.raw_record(handle)))
     }
 
     /// Like [`Shard::read`], but returns the record's handle.
@@ -330,21 +340,63 @@ impl Shard {
     /// Like [`Shard::read`], but returns the record undecoded.
     #[inline(always)]
     pub(crate) fn read_record(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<(Handle, Record<'_>)> {
+        self.read_or_defer(db, key, now, false).unwrap_or(None)
+    }
+
+    /// Like [`Shard::read_record`]. With `may_defer`, a value that has yet to be read from the disk is only prefetched.
+    #[inline(always)]
+    pub(crate) fn read_or_defer(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        now: u64,
+        may_defer: bool,
+    ) -> Result<Option<(Handle, Record<'_>)>, Deferred> {
+        let Some((place, handle, (access, is_stub))) = self.count_lookup(db, key, now) else { return Ok(None) };
+        if is_stub {
+            return self.read_cold(db, key.partition(), (place, handle), now, may_defer).map(Some);
+        }
+        if !self.no_touch {
+            self.update_access(handle, access, now);
+        }
+        Ok(Some((handle, self.raw_record(handle))))
+    }
+
+    #[cold]
+    fn read_cold(
+        &mut self,
+        db: Db,
+        partition: PartitionId,
+        found: (Place, Handle),
+        now: u64,
+        may_defer: bool,
+    ) -> Result<(Handle, Record<'_>), Deferred> {
+        if may_defer && !self.prefetch_stub(self.raw_record(found.1), Reader::Request) {
+            self.counts.hits -= 1;
+            return Err(Deferred);
+        }
+        if !self.no_touch {
+            self.mark_used(found.1, now);
+        }
+        let handle = self.note_cold_read(db, partition, found);
+        Ok((handle, self.record(handle)))
+    }
+
+    /// Counts a hit or a miss. Also returns the live record's access bits, and whether it is a stub.
+    #[inline(always)]
+    fn count_lookup(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<(Place, Handle, (u32, bool))> {
         let Some((place, handle)) = self.locate_inlined(db, key) else {
             self.note_miss(db, key);
             return None;
         };
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         if record.is_over(now) {
             self.miss_expired(db, key, place, handle);
             return None;
         }
-        let access = record.access();
+        let head = (record.access(), record.is_stub());
         self.counts.hits += 1;
-        if !self.no_touch {
-            self.update_access(handle, access, now);
-        }
-        Some((handle, self.record(handle)))
+        Some((place, handle, head))
     }
 
     #[cold]
@@ -374,6 +426,13 @@ impl Shard {
         self.locate_live(db, key, now).map(|(_, handle)| Found::new(self.record(handle)))
     }
 
+    /// Like [`Shard::peek`], but a cold value is not read, and appears empty.
+    #[doc(hidden)]
+    #[inline]
+    pub fn peek_metadata(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
+        self.locate_live(db, key, now).map(|(_, handle)| Found::of_raw(self.raw_record(handle)))
+    }
+
     /// A counter that increases with every client-visible change, so a command must be logged exactly if it advanced the counter. It
     /// ignores expiry, which follows from the clock; eviction, which is reported separately (see [`Shard::note_victims`]); and access data.
     #[inline]
@@ -392,11 +451,12 @@ impl Shard {
             self.changes -= 1;
         }
         let (place, old) = self.locate(db, key).expect("the key was just stored");
+        let old = self.make_resident(db, key.partition(), (place, old));
         self.resize_at(db, key, (place, old), value_bytes, now).1
     }
 
     /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also returns the record's handle, which may
-    /// have changed. Its position in the table does not.
+    /// have changed. Its position in the table does not. The value must be [resident](Shard::make_resident).
     pub(crate) fn resize_at(&mut self, db: Db, key: &Key<'_>, found: (Place, Handle), value_bytes: usize, now: u64) -> (Handle, &mut [u8]) {
         let (place, old) = found;
         self.changes += 1;
@@ -407,7 +467,8 @@ impl Shard {
         if !self.no_touch {
             self.mark_used(old, now);
         }
-        let record = self.record(old);
+        let record = self.raw_record(old);
+        assert!(!record.is_stub(), "a cold value cannot change in place");
         let (shape, deadline) = (record.shape(), record.deadline());
         let bytes = Shape { value_bytes, ..shape }.bytes();
         let (capacity, is_large) = (self.heap.capacity(old), self.heap.is_large(old));
@@ -435,14 +496,15 @@ impl Shard {
 
     /// The value of a record for writing, after [`Shard::before_change`].
     pub(crate) fn value_mut(&mut self, handle: Handle) -> &mut [u8] {
-        let value_bytes = self.record(handle).shape().value_bytes;
+        assert!(!self.raw_record(handle).is_stub(), "a cold value cannot change in place");
+        let value_bytes = self.raw_record(handle).shape().value_bytes;
         record::set_value_bytes(self.heap.bytes_mut(handle), value_bytes)
     }
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((place, handle)) = self.locate(db, key) else { return false };
-        if self.record(handle).is_over(now) {
+        if self.raw_record(handle).is_over(now) {
             self.expire_at(db, key.partition(), place, handle);
             return false;
         }
@@ -456,7 +518,7 @@ impl Shard {
     pub fn set_deadline(&mut self, db: Db, key: &Key<'_>, deadline: Option<Deadline>, now: u64) -> bool {
         let Some((place, old)) = self.locate_live(db, key, now) else { return false };
         let deadline = deadline.map(Deadline::clamped);
-        let record = self.record(old);
+        let record = self.raw_record(old);
         let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
         let wake = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
         if old_deadline == deadline {
@@ -467,7 +529,8 @@ impl Shard {
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, Some(old));
         }
-        let bytes = Shape::new(key.bytes.len(), self.record(old).shape().value_bytes, deadline).bytes();
+        self.drop_cold_copy(old);
+        let bytes = Shape::new(key.bytes.len(), self.raw_record(old).shape().value_bytes, deadline).bytes();
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
         if let (Some(before), Some(later)) = (old_deadline, deadline)
             && before.is_wide() == later.is_wide()
@@ -495,11 +558,11 @@ impl Shard {
     /// A key's metadata, without side effects. `None` if the key does not exist.
     pub fn inspect(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Inspected> {
         let (_, handle) = self.locate_live(db, key, now)?;
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         let usage = self.access.usage(record.access(), now);
         let timer_bytes = if record.is_armed() { size_of::<u32>() } else { 0 };
         let large_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).bytes(&self.heap) } else { 0 };
-        Some(Inspected { memory_bytes: self.heap.bytes_of(handle) + ENTRY_BYTES + timer_bytes + large_bytes, usage })
+        Some(Inspected { memory_bytes: charged_bytes(record, self.heap.bytes_of(handle)) + ENTRY_BYTES + timer_bytes + large_bytes, usage })
     }
 
     /// Sets a live key's access data, for `RESTORE`. Ignored if the policy uses the other variant. Returns whether the key exists.
@@ -593,8 +656,16 @@ impl Shard {
         self.defrag.counts = DefragCounts::default();
     }
 
-    #[inline]
+    /// A record with its value, which is read from the disk if it is cold.
+    #[inline(always)]
     pub(crate) fn record(&self, handle: Handle) -> Record<'_> {
+        let record = self.raw_record(handle);
+        if record.is_stub() { self.resolve(record) } else { record }
+    }
+
+    /// A record as it is in memory, which may be a [stub](crate::cold::stub).
+    #[inline]
+    pub(crate) fn raw_record(&self, handle: Handle) -> Record<'_> {
         Record::trusted(self.heap.bytes(handle))
     }
 
@@ -610,7 +681,7 @@ impl Shard {
         table.find(
             key.hash,
             #[inline(always)]
-            |handle| self.record(handle).has_key(key.bytes),
+            |handle| self.raw_record(handle).has_key(key.bytes),
         )
     }
 
@@ -618,12 +689,12 @@ impl Shard {
     #[inline]
     pub(crate) fn locate_live(&self, db: Db, key: &Key<'_>, now: u64) -> Option<(Place, Handle)> {
         let (place, handle) = self.locate(db, key)?;
-        if self.record(handle).is_over(now) { None } else { Some((place, handle)) }
+        if self.raw_record(handle).is_over(now) { None } else { Some((place, handle)) }
     }
 
     #[inline]
     fn mark_used(&mut self, handle: Handle, now: u64) {
-        self.update_access(handle, self.record(handle).access(), now);
+        self.update_access(handle, self.raw_record(handle).access(), now);
     }
 
     #[inline(always)]
@@ -650,7 +721,7 @@ impl Shard {
         if self.is_scanned(partition) {
             self.before_removal(db, handle);
         }
-        self.free_large_later(handle);
+        self.free_outside_record(Some(db), handle);
         self.unlink_at(db, partition, place, handle);
     }
 
@@ -658,7 +729,7 @@ impl Shard {
     #[inline(always)]
     fn unlink_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         self.unindex(db, handle);
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         let (deadline, had_field_deadlines) = (record.deadline(), record.has_field_deadlines());
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.note_deadline(deadline, None);
@@ -670,6 +741,11 @@ impl Shard {
     /// The record of a live key.
     pub(crate) fn live_record(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Record<'_>> {
         self.locate_live(db, key, now).map(|(_, handle)| self.record(handle))
+    }
+
+    /// Like [`Shard::live_record`], but it may be a stub.
+    pub(crate) fn live_raw_record(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Record<'_>> {
+        self.locate_live(db, key, now).map(|(_, handle)| self.raw_record(handle))
     }
 
     /// Call before a key's value changes in place, so that a snapshot or digest in progress gets the old value.
@@ -707,14 +783,16 @@ impl Shard {
         self.larges.removed_len()
     }
 
-    /// Schedules the record's large collection, if it has one, to be freed.
+    /// Frees a record's cold value, or schedules its large collection to be freed. `db` is `None` if the database was flushed.
     #[inline(always)]
-    pub(crate) fn free_large_later(&mut self, handle: Handle) {
-        let record = self.record(handle);
+    pub(crate) fn free_outside_record(&mut self, db: Option<Db>, handle: Handle) {
+        let record = self.raw_record(handle);
         if record.tag().is_large() {
             let id = LargeId::of(record);
             self.counts.removed_large += u64::from(self.larges.get(id).len() > AT_ONCE_LEN_MAX);
             self.larges.free_later(id);
+        } else if record.is_stub() {
+            self.release_value(db, handle);
         }
     }
 }

@@ -90,3 +90,37 @@ pub fn with<T>(bug: Option<Bug>, what: impl FnOnce() -> T) -> T {
     let _restore = Restore(PLANTED.replace(bug));
     what()
 }
+
+/// An injectable bug of the spill log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpillBug {
+    /// A prefetched value stays after its entry is released, and is given to the next owner of the ID.
+    ReadOutlivesEntry,
+    /// Compaction takes an old entry for the live one with the same ID.
+    CompactionRevivesEntry,
+    /// An entry that fails its checksum is used.
+    DamageIgnored,
+    /// A block is dropped from memory although its write failed.
+    FailedWriteForgotten,
+    /// Writes and recovery do not wait for spilling.
+    WritesOutrunSpilling,
+}
+
+/// Whether this fault is in place on this thread.
+#[cfg(not(feature = "planted"))]
+#[inline]
+pub const fn spill_bug(_bug: SpillBug) -> bool {
+    false
+}
+
+#[cfg(feature = "planted")]
+thread_local! {
+    /// The spill log's fault on this thread.
+    pub static SPILL_BUG: std::cell::Cell<Option<SpillBug>> = const { std::cell::Cell::new(None) };
+}
+
+/// Whether this fault is in place on this thread.
+#[cfg(feature = "planted")]
+pub fn spill_bug(bug: SpillBug) -> bool {
+    SPILL_BUG.get() == Some(bug)
+}

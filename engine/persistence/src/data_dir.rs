@@ -1,8 +1,8 @@
 //! The layout of the data directory.
 //!
 //! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
-//! archived.
+//! `snap/{id}/manifest` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are
+//! obsolete WAL files waiting to be archived.
 
 use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
 use std::fs::{self, File};
@@ -76,6 +76,11 @@ impl DataDir {
     /// A generation manifest.
     pub fn opening(&self, generation: Generation) -> PathBuf {
         self.log().join(opening_name(generation))
+    }
+
+    /// The directory of the [spill logs](crate::spill).
+    pub fn spill(&self) -> PathBuf {
+        self.root.join("spill")
     }
 
     /// The directory of all snapshots.

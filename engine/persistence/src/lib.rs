@@ -18,5 +18,6 @@ pub mod restore_point;
 pub mod scan_lock;
 pub mod server;
 pub mod snapshot;
+pub mod spill;
 pub mod task;
 pub mod wal;

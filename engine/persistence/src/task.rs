@@ -99,11 +99,15 @@ impl<T> Task<T> {
     }
 
     /// Runs the task until it has to wait, or for about two milliseconds. Returns its result once it has finished; it must not be stepped
-    /// again after that.
+    /// again after that. Loading also waits while memory is over its limit and spilling can free some.
     pub fn step<K: Kernel>(&mut self, kernel: &mut K, state: &mut ShardState<'_>, now_ms: u64) -> Option<T> {
         self.ctx.0.borrow_mut().now_ms = now_ms;
         let started_ns = kernel.stamp_ns();
         loop {
+            if self.owner == FileOwner::Load && state.shard.is_spill_behind() {
+                self.ctx.0.borrow_mut().rest = Rest::Others;
+                return None;
+            }
             self.ctx.0.borrow_mut().rest = Rest::Files;
             let polled = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             let (requests, act) = {
@@ -239,6 +243,11 @@ impl TaskContext {
     /// Yields to the event loop.
     pub(crate) async fn yield_now(&self) {
         self.pause(Rest::Turn).await;
+    }
+
+    /// Waits for the next event of this core, or for about a millisecond.
+    pub(crate) async fn sleep(&self) {
+        self.pause(Rest::Others).await;
     }
 
     /// Polls shared state until `check` returns a value.

@@ -1,4 +1,4 @@
-//! `INFO`: the standard Redis sections, plus `engine` and `cores`.
+//! `INFO`: the standard Redis sections, plus `engine`, `cores` and, with `disk-limit`, `spill`.
 //!
 //! Fields for features that do not exist here, such as forks, have the value that Redis reports when they are unused.
 
@@ -8,6 +8,7 @@ use crate::commands::{CommandContext, REDIS_VERSION, merged_dbs, stats_of};
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
+use crate::spill::SpillReport;
 use base::host_memory::{available_bytes, machine_bytes};
 use base::request::Request;
 use config::replica_set::topology::connected_followers;
@@ -37,6 +38,7 @@ const SECTIONS: &[&str] = &[
     "cluster",
     "engine",
     "cores",
+    "spill",
     "keyspace",
 ];
 
@@ -45,7 +47,8 @@ const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 
 /// `INFO [section ...]`
 pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
-    let wanted = wanted_sections(request.args().iter_from(1));
+    let mut wanted = wanted_sections(request.args().iter_from(1));
+    wanted.retain(|section| *section != "spill" || ctx.shared().spill.is_on());
     ctx.scatter(
         ShardQuery::Stats,
         Box::new(move |ctx, responses, reply| {
@@ -90,6 +93,31 @@ macro_rules! fields {
     ($text:expr, $($name:literal: $value:expr),* $(,)?) => {{ $( let _ = write!($text, concat!($name, ":{}\r\n"), $value); )* }};
 }
 
+fn write_spill(report: &SpillReport, text: &mut Vec<u8>) {
+    let logs = &report.logs;
+    fields!(text,
+        "disk_limit": report.limit_bytes,
+        "spill_capacity_bytes": report.live_bytes_max,
+        "spill_status": if logs.is_failing { "failing" } else if logs.is_full { "full" } else { "ok" },
+        "spill_entries": logs.entries,
+        "spill_live_bytes": logs.live_bytes,
+        "spill_file_bytes": logs.file_bytes,
+        "spill_memory_bytes": logs.memory_bytes,
+        "spill_reads": logs.reads,
+        "spill_read_p50_usec": logs.read_latency.quantile(0.5) / 1000,
+        "spill_read_p99_usec": logs.read_latency.quantile(0.99) / 1000,
+        "spill_blocking_reads": logs.blocking_reads,
+        "spill_promotions": report.promotions,
+        "spill_spilled_bytes": logs.spilled_bytes,
+        "spill_written_bytes": logs.written_bytes,
+        "spill_write_amplification": format_args!("{:.2}", logs.write_amplification()),
+        "spill_write_stalls": report.write_stalls,
+        "spill_write_errors": logs.write_errors,
+        "spill_compactions": logs.compactions,
+        "spill_unerased_segments": logs.unerased_segments,
+    );
+}
+
 impl View {
     fn new<K: Kernel>(ctx: &mut CommandContext<'_, K>, cores: Vec<CoreStats>) -> View {
         let mut metrics = Metrics::default();
@@ -129,6 +157,7 @@ impl View {
             "stats" => self.write_stats(ctx, text),
             "replication" => self.write_replication(ctx, text),
             "cpu" => write_cpu(text),
+            "spill" => ctx.shared().spill.report().iter().for_each(|report| write_spill(report, text)),
             "modules" => super::module::write_info(text),
             "commandstats" => self.write_commandstats(text),
             "errorstats" => self.write_errorstats(text),

@@ -6,6 +6,7 @@ use crate::commands::{CommandContext, merged_dbs};
 use crate::mesh::scatter_gather::{CoreStats, DbStats};
 use crate::psync::primary::ReplicaStatus;
 use crate::shares::ShareReport;
+use crate::spill::SpillReport;
 use config::namespaces::Namespace;
 use netio::Kernel;
 use persistence::wal::LogStats;
@@ -77,6 +78,23 @@ fn collect_cores(cores: &[CoreStats], out: &mut Scrape) {
     });
 }
 
+fn collect_spill(report: &SpillReport, out: &mut Scrape) {
+    let logs = &report.logs;
+    out.add(catalog::SPILL_CAPACITY_BYTES, report.live_bytes_max);
+    out.add(catalog::SPILL_LIVE_BYTES, logs.live_bytes);
+    out.add(catalog::SPILL_FILE_BYTES, logs.file_bytes);
+    out.add(catalog::SPILL_MEMORY_BYTES, logs.memory_bytes);
+    out.add(catalog::SPILL_ENTRIES, logs.entries);
+    out.add(catalog::SPILL_FAILING, u8::from(logs.is_failing));
+    out.add(catalog::SPILL_READ_SECONDS, Sample::histogram(&logs.read_latency, logs.read_latency.sum_ns_about()));
+    out.add(catalog::SPILL_BLOCKING_READS_TOTAL, logs.blocking_reads);
+    out.add(catalog::SPILL_PROMOTIONS_TOTAL, report.promotions);
+    out.add(catalog::SPILL_SPILLED_BYTES_TOTAL, logs.spilled_bytes);
+    out.add(catalog::SPILL_WRITTEN_BYTES_TOTAL, logs.written_bytes);
+    out.add(catalog::SPILL_WRITE_STALLS_TOTAL, report.write_stalls);
+    out.add(catalog::SPILL_WRITE_ERRORS_TOTAL, logs.write_errors);
+}
+
 fn collect_commands(metrics: &Metrics, out: &mut Scrape) {
     let called = || COMMANDS_BY_NUMBER.iter().zip(&metrics.commands).filter(|(_, count)| count.calls > 0 || count.rejected > 0);
     out.add_each(catalog::COMMANDS_TOTAL, called().map(|(command, count)| (command.full_name, count.calls)));
@@ -130,6 +148,7 @@ fn collect_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], o
     out.add(catalog::HISTORY_BYTES, pressure.history_bytes as u64);
     out.add(catalog::HISTORY_MEMORY_COMPACTIONS_TOTAL, pressure.history_compactions);
     out.add(catalog::TIMERS_DEFERRED, pressure.deferred_timers as u64);
+    ctx.shared().spill.report().iter().for_each(|report| collect_spill(report, out));
     let series = [
         ("records", usage.memory.records as u64),
         ("tables", (usage.memory.buckets + usage.memory.directories) as u64),

@@ -174,7 +174,11 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must wait for.
     fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
-        if !self.runs_directly(id) || (!self.executor.holds.is_empty() && self.executor.holds.blocks(request.command, request.args())) {
+        let (locks, command, args) = (&self.executor.holds, request.command, request.args());
+        if !self.runs_directly(id)
+            || (!locks.is_empty() && locks.blocks(command, args))
+            || self.executor.awaits_disk(command, args, request.db)
+        {
             if self.executor.notices_next {
                 self.mesh.put(self.id, Channel::Ask, MeshMessage::Notice);
             }
@@ -278,7 +282,10 @@ impl<K: Kernel> Core<K> {
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
             MeshMessage::TrimTracking => self.evict_tracked_keys(),
             MeshMessage::Emptied => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
-            MeshMessage::Relieve => self.evict_clients(),
+            MeshMessage::Relieve => {
+                self.spiller.iter_mut().for_each(|spiller| spiller.relieve());
+                self.evict_clients();
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use persistence::commit::CommitLog;
 use persistence::scan_lock::ScanLock;
 use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
+use shards::cold::Reader;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, keys_of};
 use shards::wal::Lsn;
 use shards::wire::Args;
@@ -254,6 +255,12 @@ impl Executor {
             self.tell_removed(now);
         }
         has_room
+    }
+
+    /// Whether a request must wait for cold values or for spilling, and so must be [scheduled](crate::txn::scheduler). Starts its reads.
+    #[inline(always)]
+    pub(crate) fn awaits_disk(&self, command: u16, args: Args<'_>, db: Db) -> bool {
+        self.shard.spills() && self.shard.awaits_disk(COMMANDS_BY_NUMBER[usize::from(command)], args, db, Reader::Request)
     }
 
     /// Takes the LSN that the last reply must wait for; zero if it can be sent now.

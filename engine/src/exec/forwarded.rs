@@ -256,6 +256,14 @@ impl<K: Kernel> Core<K> {
         let mut cursor = Cursor { batch, request, previous: request.ticket, following, answers, commit_queue, remote, now: now.wall.0 };
         executor.noticed = None;
         let end = executor.run_streak((fused, cursor.job()), &mut cursor, out, true, (started_ns, || kernel.stamp_ns()));
+        if end.is_deferred {
+            let (request, left) = (cursor.request, cursor.following.len());
+            if remote.is_none() {
+                deliver_local_answers(self);
+            }
+            self.timers.end_quiet();
+            return (left, self.on_request(from, request, batch.args(request), batch.departure, end.ended_ns));
+        }
         let (handle, left, until) = (cursor.request.ticket, cursor.following.len(), executor.depends);
         let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
         // Nothing else may have to precede or follow a direct reply.
@@ -275,10 +283,7 @@ impl<K: Kernel> Core<K> {
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if remote.is_none() {
-            let mut answers = std::mem::take(&mut self.forwarding.local_answers);
-            let items = self.receive_responses(from, &mut answers);
-            answers.reset(items);
-            self.forwarding.local_answers = answers;
+            deliver_local_answers(self);
         }
         if let Some(sample) = sample {
             self.send_message(from, Channel::Answer, sample_message(handle, *sample, batch.departure, from == self.id, until));
@@ -296,7 +301,8 @@ impl<K: Kernel> Core<K> {
         started_ns: u64,
     ) -> Option<u64> {
         let locks = &self.executor.holds;
-        if !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn)) {
+        let is_blocked = !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn));
+        if is_blocked || self.executor.awaits_disk(header.command, args, header.db) {
             // A deferred request must not pass its trace flag on to the next one.
             self.executor.notices_next = false;
             let header = ForwardedRequest { request: 0..0, spans: 0..0, ..*header };
@@ -362,6 +368,15 @@ impl<K: Kernel> Core<K> {
             (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
         }
     }
+}
+
+/// Delivers the replies to requests that a core has queued for itself.
+#[inline]
+fn deliver_local_answers<K: Kernel>(core: &mut Core<K>) {
+    let mut answers = std::mem::take(&mut core.forwarding.local_answers);
+    let items = core.receive_responses(core.id, &mut answers);
+    answers.reset(items);
+    core.forwarding.local_answers = answers;
 }
 
 /// Empties a list in which only messages that own nothing are left, without a destructor call for each.

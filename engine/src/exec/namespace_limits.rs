@@ -87,7 +87,7 @@ impl Executor {
         }
         let (db, settings) = (other_db(command, args).unwrap_or(request.db), self.settings.clone());
         let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0)?;
-        let is_new = |(of, key): &KeyAt<'_>| *of == db && mine(key) && self.shard.peek(db, &self.shard.key(key), now).is_none();
+        let is_new = |(of, key): &KeyAt<'_>| *of == db && mine(key) && self.shard.peek_metadata(db, &self.shard.key(key), now).is_none();
         let keys_new = created_keys(command, args, request.db).into_iter().filter(is_new).count();
         let keys_max = namespace.keys_max.saturating_add(reserve_keys(namespace.keys_max));
         if keys_new == 0 || self.quotas.total_keys(&self.shard, db, owner) + keys_new as u64 <= keys_max {
@@ -167,7 +167,7 @@ impl Executor {
     fn key_limit_error<'k>(&mut self, db: Db, keys: impl Iterator<Item = (Db, &'k [u8])>, now: u64) -> Option<&'static [u8]> {
         let settings = self.settings.clone();
         let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0)?;
-        let keys_new = keys.filter(|(of, key)| *of == db && self.shard.peek(db, &self.shard.key(key), now).is_none()).count();
+        let keys_new = keys.filter(|(of, key)| *of == db && self.shard.peek_metadata(db, &self.shard.key(key), now).is_none()).count();
         let evicted_before = self.shard.counts().evicted;
         let room = self.quotas.make_room(&mut self.shard, db, keys_new, now);
         if self.shard.counts().evicted != evicted_before && (self.journal.is_on() || self.effects.is_on()) {
@@ -208,7 +208,7 @@ impl Executor {
         if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::has_ttl_rules)) {
             return Vec::new();
         }
-        let before = |db: Db, key: &[u8]| match self.shard.peek(db, &self.shard.key(key), job.now) {
+        let before = |db: Db, key: &[u8]| match self.shard.peek_metadata(db, &self.shard.key(key), job.now) {
             None => Before::Absent,
             Some(found) if found.deadline.is_some() => Before::Volatile,
             Some(_) => Before::Persistent,
@@ -222,7 +222,7 @@ impl Executor {
         let settings = self.settings.clone();
         for TtlRuleKey { key: (db, key), before } in ruled {
             let Some(namespace) = settings.namespaces.get(*db) else { continue };
-            let Some(found) = self.shard.peek(*db, &self.shard.key(key), job.now) else { continue };
+            let Some(found) = self.shard.peek_metadata(*db, &self.shard.key(key), job.now) else { continue };
             if let Some(deadline) = namespace.new_expiry(key, *before, found.deadline, persists, job.now) {
                 self.set_expiry(*db, key, deadline, job.now);
             }

@@ -40,7 +40,7 @@ pub struct MemoryUsage {
     pub kernel: u64,
     /// Mesh queues and message batches.
     pub lanes: u64,
-    /// WAL buffers and commit waiters.
+    /// WAL buffers, commit waiters, and the spill log's table and buffers.
     pub log: u64,
     /// The replication backlog.
     pub backlog: u64,

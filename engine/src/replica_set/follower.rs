@@ -7,7 +7,7 @@ use super::{Context, Member, ReplicaSet};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::data_dir::DataDir;
-use persistence::raft_log::{ApplyError, Changed, apply};
+use persistence::raft_log::{ApplyError, Changed, apply, prefetch};
 use persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
 use persistence::server::{Server, ShardState};
 use persistence::task::Task;
@@ -87,15 +87,22 @@ impl Context<'_> {
     /// Reports the batches at the front of the queue as ready. The last core to do so gets their total, and must give them a place in
     /// the global request order, so that a read of several shards sees each batch on all of them or on none.
     pub(crate) fn offer_batches(&mut self) -> Option<u64> {
+        self.member.awaits_disk = false;
         if self.member.transition.is_some() || self.member.events.is_empty() {
             return None;
         }
         let (mut offered, mut bytes) = (self.member.batches_applied, 0);
         let mut events = self.member.events.iter();
+        let (shard, partitions, mut is_ready) = (&*self.state.shard, self.placement.partitions_of(self.id), true);
         while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
             bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
-            offered += 1;
+            // An offer is never withdrawn. A batch that needs the disk holds up those after it, whose reads start too.
+            is_ready &= offered < self.member.batches_offered
+                || !shard.spills()
+                || (prefetch(batch, shard, &partitions) && !shard.is_spill_behind());
+            offered += u64::from(is_ready);
         }
+        self.member.awaits_disk = !is_ready;
         if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_stopping {
             return None;
         }

@@ -87,6 +87,8 @@ pub(crate) struct Member {
     /// How many batches this core has replayed since it started, and how many it has reported as ready.
     pub(super) batches_applied: u64,
     pub(super) batches_offered: u64,
+    /// The next batch waits for cold values or for spilling.
+    pub(super) awaits_disk: bool,
     /// The log index at which the loaded data is consistent.
     pub(super) ready_index: u64,
     /// When a snapshot was last loaded or a batch applied.
@@ -209,7 +211,13 @@ impl Member {
             Some(Transition::Load(task)) if task.rest() == Rest::Turn => 0,
             _ if has_shard && self.has_digest_work => 0,
             Some(_) => POLL_NS,
-            None if !self.events.is_empty() && self.batches_offered == self.batches_applied => 0,
+            None if !self.events.is_empty() && self.batches_offered == self.batches_applied => {
+                if self.awaits_disk {
+                    POLL_NS
+                } else {
+                    0
+                }
+            }
             None if has_shard && self.has_expiry_work => 0,
             None if self.has_held_clients || !self.waits.is_empty() || self.role == Role::CatchingUp => POLL_NS,
             None => u64::MAX,

@@ -35,6 +35,7 @@ use crate::replica_set::Member;
 pub use crate::runtime::fatal::FatalError;
 use crate::scripting::functions::FunctionRegistry;
 use crate::shared_state::SharedState;
+use crate::spill::Spiller;
 use crate::txn::Transactions;
 use crate::txn::shard_transfer::ShardTransfer;
 use crate::watches::Watches;
@@ -113,6 +114,8 @@ pub struct Core<K: Kernel> {
 
     // Limits.
     pub(crate) memory: MemoryBudget,
+    /// Present with `disk-limit`.
+    pub(crate) spiller: Option<Box<Spiller>>,
     pub(crate) client_memory: ClientMemory,
     pub(crate) retention: RetentionScan,
 
@@ -180,6 +183,7 @@ impl<K: Kernel> Core<K> {
         let mut executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
         executor.shard.change_stores(|stores| stores.share_level(shared.definitions().shared_level().clone()));
         executor.shard.change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
+        let spiller = Spiller::attach(id, placement.core_count(), &settings, &shared.spill, &mut executor.shard);
         let now = kernel.now();
         let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();
@@ -227,6 +231,7 @@ impl<K: Kernel> Core<K> {
             migrations: Migrations::default(),
             moves: Moves::default(),
             memory: MemoryBudget::default(),
+            spiller,
             client_memory: ClientMemory::default(),
             retention: RetentionScan::default(),
             indexes: Indexes::default(),

@@ -9,6 +9,7 @@ use crate::exec::pipeline::Batch;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
+use crate::runtime::features::spill::poll_spill;
 use base::request::Arrival;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now, Wait};
@@ -132,6 +133,9 @@ impl<K: Kernel> Core<K> {
             self.finish_quietly();
         } else {
             self.visit_all_subsystems();
+        }
+        if self.spiller.is_some() {
+            poll_spill(self)?;
         }
         if let Some(handle) =
             self.direct_reply.withdraw_if_awaited(&mut self.clients, &mut self.executor, self.timers.is_quiet(self.now.monotonic))
@@ -346,6 +350,7 @@ impl<K: Kernel> Core<K> {
         let tick = MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
         let mut due = tick.min(self.commands.timeout_next()).min(self.blocked.due()).min(self.stores_due());
         due = due.min(self.executor.quotas.due().unwrap_or(due));
+        due = due.min(self.spiller.as_ref().and_then(|spiller| spiller.due()).unwrap_or(due));
         due = due.min(self.memory.defrag.due().filter(|_| self.may_reclaim_memory()).unwrap_or(due));
         let mut until_ns = self.recovery.as_ref().map_or(u64::MAX, Recovery::wait_ns);
         if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
@@ -431,6 +436,9 @@ impl<K: Kernel> Core<K> {
         self.sessions().over_quota().into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
         self.wal_tick();
+        if let Some(spiller) = &mut self.spiller {
+            spiller.tick();
+        }
         self.poll_cluster();
         self.expire_gathers();
         self.check_transfer_timeout();

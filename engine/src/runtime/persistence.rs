@@ -12,6 +12,7 @@ use persistence::data_dir::DataDir;
 use persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
 use persistence::server::Context;
 use persistence::snapshot::Snapshotter;
+use persistence::spill::SpillDriver;
 use persistence::wal::FileOwner;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
@@ -180,6 +181,12 @@ impl<K: Kernel> Core<K> {
 
     /// Routes the completion of a file request to the subsystem that made it.
     pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
+        if let Some(spiller) = self.spiller.as_mut().filter(|_| SpillDriver::owns(token)) {
+            if spiller.take_file(&mut self.kernel, token, outcome) {
+                self.executor.holds.request_retry();
+            }
+            return;
+        }
         let (owner, number) = FileOwner::of(token);
         match owner {
             FileOwner::Snapshot | FileOwner::Keeper => {
@@ -187,6 +194,7 @@ impl<K: Kernel> Core<K> {
                     snapshotter.take_file(owner, number, outcome);
                 }
             }
+
             FileOwner::Log => {
                 if self.wal.on_file_done(&mut persistence_context!(self), number, outcome) {
                     self.release_committed();

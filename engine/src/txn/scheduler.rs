@@ -1,5 +1,6 @@
 //! Runs work on this shard in the global request order, or queues it in the [lock table](crate::txn::lock_table).
 
+use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
@@ -22,6 +23,13 @@ pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item 
 }
 
 impl Transaction {
+    /// See [`Waiter::awaits_disk`]. The keys of other shards are not found in this one, so they need no filter.
+    pub(crate) fn awaits_disk(&self, executor: &Executor) -> bool {
+        let waiting = self.requests.iter().filter(|request| executor.awaits_disk(request.command, request.args(), request.db));
+        // A script may write, although its command does not say so.
+        waiting.count() > 0 || (self.has_script() && executor.shard.is_spill_behind())
+    }
+
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let is_unbounded = |request: &Request| {
             is_script(request)
@@ -47,6 +55,24 @@ impl Waiter {
                 Waiter::Part(core, txn) => txn.may_fail_on(*core),
                 _ => true,
             }
+    }
+
+    /// Whether it must wait for cold values or for spilling. Starts the reads of its declared keys.
+    fn awaits_disk(&self, executor: &Executor) -> bool {
+        match self {
+            Waiter::Own(.., request) | Waiter::Ask(.., request) => executor.awaits_disk(request.command, request.args(), request.db),
+            Waiter::Part(core, txn) => {
+                txn.plan.commands_on(*core).filter(|(number, args, db)| executor.awaits_disk(*number, *args, *db)).count() > 0
+            }
+            Waiter::Transaction(.., transaction) => transaction.awaits_disk(executor),
+            Waiter::Hold(lock) => match &lock.look {
+                ReadKind::Loan(transaction) | ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) => {
+                    transaction.awaits_disk(executor)
+                }
+                _ => false,
+            },
+            Waiter::Query(..) | Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
+        }
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {
@@ -83,9 +109,17 @@ impl<K: Kernel> Core<K> {
         !self.mesh.has_backlog() && self.clients.get(id).is_none_or(|conn| conn.in_flight == 0)
     }
 
-    /// Runs `work` now, or after the locks and earlier waiters that it conflicts with.
+    /// Runs `work` now, or after the disk, the locks and the earlier waiters that it must wait for.
     pub(crate) fn schedule(&mut self, work: Waiter) {
         let locks = &self.executor.holds;
+        // This comes first, so that the reads of all waiters overlap.
+        if let Some(spiller) = &mut self.spiller
+            && !self.transfer.is_busy()
+            && work.awaits_disk(&self.executor)
+        {
+            spiller.note_waiter(&self.executor.shard);
+            return self.executor.holds.enqueue(work);
+        }
         if !locks.is_empty() && !work.fails_as_busy(&self.transfer, self.is_draining()) && locks.conflicts(&work.footprint()) {
             return self.executor.holds.enqueue(work);
         }

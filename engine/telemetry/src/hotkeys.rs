@@ -176,11 +176,11 @@ impl KeyStats {
         }
         self.remeasure(shard, now);
         let (db, from) = self.cursor;
-        // Skip values too small for the big-key list. A multi-part collection may have any size.
+        // Skip values too small for the big-key list. A multi-part collection or a cold value appears empty, and may have any size.
         let least = self.big_bytes_min;
         let mut found: Vec<Box<[u8]>> = Vec::new();
         let next = shard.scan(db, from, KEYS_PER_SCAN, now, &mut |record| {
-            let is_candidate = record.is_large || record.value.len() > least;
+            let is_candidate = record.value.is_empty() || record.value.len() > least;
             if is_candidate && record.key.len() <= NAME_BYTES_MAX {
                 found.push(record.key.into());
             }

@@ -28,6 +28,9 @@ pub(super) struct Status {
     keys: u64,
     clients: Clients,
     memory: Memory,
+    /// Present if the server has a `disk-limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spill: Option<Spill>,
     traffic: Traffic,
     replicas: u32,
     /// Per-core statistics.
@@ -54,6 +57,24 @@ struct Memory {
     resident: u64,
     /// Eviction policy.
     policy: String,
+}
+
+/// Data that has moved from memory to disk.
+#[derive(Serialize, ToSchema)]
+struct Spill {
+    /// One of ok, full and failing.
+    status: String,
+    /// Cold data on disk.
+    live_bytes: u64,
+    /// What cold data may take of `disk-limit`.
+    capacity_bytes: u64,
+    /// The size of the files.
+    file_bytes: u64,
+    /// The median duration of a read since startup.
+    read_p50_us: u64,
+    read_p99_us: u64,
+    /// Bytes written per byte that left memory.
+    write_amplification: f64,
 }
 
 /// Command statistics. Counts are totals since startup.
@@ -118,6 +139,15 @@ pub(super) async fn tell(session: Session) -> Reply<Status> {
             resident: info.number("used_memory_rss"),
             policy: info.text("maxmemory_policy"),
         },
+        spill: Some(info.text("spill_status")).filter(|status| !status.is_empty()).map(|status| Spill {
+            status,
+            live_bytes: info.number("spill_live_bytes"),
+            capacity_bytes: info.number("spill_capacity_bytes"),
+            file_bytes: info.number("spill_file_bytes"),
+            read_p50_us: info.number("spill_read_p50_usec"),
+            read_p99_us: info.number("spill_read_p99_usec"),
+            write_amplification: info.number("spill_write_amplification"),
+        }),
         traffic: Traffic {
             commands: info.number("total_commands_processed"),
             commands_per_s: info.number("instantaneous_ops_per_sec"),

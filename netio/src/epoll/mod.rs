@@ -506,6 +506,10 @@ impl Kernel for Epoll {
         self.files.begin(token, request, &mut self.ready);
     }
 
+    fn blocking_file(&self, file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+        self.files.blocking_file(file)
+    }
+
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr> {
         peer_address(self.conns.get(conn)?.fd.as_raw_fd())
     }

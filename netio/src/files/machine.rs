@@ -1,7 +1,7 @@
 //! Blocking implementations of the file requests.
 
 use super::{Completion, OpenFile};
-use crate::file::{Aligned, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits, Listed, Space};
+use crate::file::{Aligned, BlockingFile, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits, Listed, Space};
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -32,7 +32,7 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
             file.file.sync_data().map_err(|cause| FileFailure::new("sync", &file.path, cause))?;
             FileDone::Synced
         }
-        FileRequest::Read { at, buffer, .. } => read(target(), at, buffer)?,
+        FileRequest::Read { at, buffer, .. } => FileDone::Read { buffer: read(target(), at, buffer)? },
         FileRequest::Truncate { bytes, .. } => {
             let file = target();
             file.file.set_len(bytes).map_err(|cause| FileFailure::new("truncate", &file.path, cause))?;
@@ -213,7 +213,13 @@ fn write_all(file: &OpenFile, at: u64, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-fn read(file: &OpenFile, at: u64, mut buffer: Aligned) -> Result<FileDone, FileFailure> {
+impl BlockingFile for OpenFile {
+    fn read(&self, at: u64, buffer: Aligned) -> Result<Aligned, FileFailure> {
+        read(self, at, buffer)
+    }
+}
+
+fn read(file: &OpenFile, at: u64, mut buffer: Aligned) -> Result<Aligned, FileFailure> {
     let mut done = 0;
     while done < buffer.len() {
         match file.file.read_at(&mut buffer[done..], at + done as u64) {
@@ -230,7 +236,7 @@ fn read(file: &OpenFile, at: u64, mut buffer: Aligned) -> Result<FileDone, FileF
         }
     }
     buffer.resize(done);
-    Ok(FileDone::Read { buffer })
+    Ok(buffer)
 }
 
 fn unlink(path: &Path) -> io::Result<()> {

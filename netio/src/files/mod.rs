@@ -7,7 +7,7 @@
 mod machine;
 mod worker;
 
-use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits, returned_buffer_bytes};
+use crate::file::{BlockingFile, FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits, returned_buffer_bytes};
 use crate::kernel::{Event, Wake};
 use crate::slab::Slab;
 use std::fs::File;
@@ -85,6 +85,10 @@ impl Files {
         self.buffer_bytes -= buffer_bytes;
         debug_assert_eq!(buffer_bytes, returned_buffer_bytes(&outcome), "the returned buffer changed capacity");
         events.push(Event::File { token, outcome });
+    }
+
+    pub(crate) fn blocking_file(&self, file: FileId) -> Option<Arc<dyn BlockingFile>> {
+        Some(self.open.get(file)?.clone())
     }
 
     /// Whether any request is in flight.

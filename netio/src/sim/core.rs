@@ -342,6 +342,10 @@ impl Kernel for Sim {
         self.net.borrow_mut().begin_file(self.core, Job { core: self.core, token, begun: 0, request, handle });
     }
 
+    fn blocking_file(&self, file: FileId) -> Option<Arc<dyn crate::BlockingFile>> {
+        Some(self.net.borrow_mut().disk_of(self.core).blocking_file(self.files.get(file)?.clone()))
+    }
+
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr> {
         self.net.borrow().addresses(self.conns.get(conn)?.link).map(|(peer, _)| peer)
     }

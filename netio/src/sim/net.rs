@@ -416,6 +416,10 @@ impl Net {
         self.disks.entry(process).or_insert_with(|| SimDisk::new(seed, DiskOptions::default())).clone()
     }
 
+    pub(super) fn disk_of(&mut self, core: usize) -> SimDisk {
+        self.disk(self.cores[core].process)
+    }
+
     pub(super) fn insert_disk(&mut self, process: u32, disk: SimDisk) {
         let in_use = self.cores.iter().any(|core| core.process == process && !core.jobs.is_empty());
         assert!(!in_use, "cannot replace a disk with requests in flight");

@@ -741,6 +741,10 @@ impl Kernel for Uring {
         }
     }
 
+    fn blocking_file(&self, file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
+        self.files.blocking_file(file)
+    }
+
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr> {
         peer_address(self.open_conn(conn)?.fd.as_raw_fd())
     }

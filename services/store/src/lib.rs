@@ -17,6 +17,8 @@ mod service;
 #[doc(hidden)]
 pub mod share;
 mod snapshot;
+#[doc(hidden)]
+pub mod spill;
 mod stores;
 pub mod testing;
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Large {
 impl Shard {
     /// Copies a key's value for this shard, or for the one with the heap `other`. The copy must then be stored.
     pub(super) fn duplicate(&mut self, db: Db, key: &Key<'_>, other: Option<&mut Heap>, now: u64) -> Option<Duplicate> {
-        let record: Record<'_> = self.live_record(db, key, now).filter(|record| record.tag().is_large())?;
+        let record: Record<'_> = self.live_raw_record(db, key, now).filter(|record| record.tag().is_large())?;
         let (id, tag, access, value) = (LargeId::of(record), record.tag(), record.access(), record.value().to_vec());
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
         let large = self.larges.get_mut(id).duplicate(other.unwrap_or(&mut self.heap))?;

@@ -276,7 +276,7 @@ impl<'s, 'k> Editor<'s, 'k> {
                 debug_assert!(!record.tag().is_timed(), "hashes with field TTLs use TimedEditor");
                 match record.tag().is_large() {
                     true => State::Large(OpenLarge { id: LargeId::of(record), record: handle }),
-                    false => State::InRecord(place, handle),
+                    false => State::InRecord(place, shard.make_resident(db, key.partition(), (place, handle))),
                 }
             }
         };

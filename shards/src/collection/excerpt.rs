@@ -85,7 +85,7 @@ impl Larges {
 impl Shard {
     /// What a multi-key command needs of `key`. `None` if it does not exist or, for `XREADGROUP`, lacks the consumer group.
     pub fn excerpt(&self, command: &Command, args: Args<'_>, db: Db, key: &Key<'_>, now: u64) -> Option<Excerpt> {
-        let found = self.peek(db, key, now)?;
+        let found = self.peek_metadata(db, key, now)?;
         if command.keys == Keys::Streams {
             self.stream(self.find_stream(db, key, now).ok()??).group(streams::group_name(args)?)?;
         }
@@ -95,7 +95,9 @@ impl Shard {
         let takes_any_type = matches!(transfer, Transfer::Copy | Transfer::Rename) || inputs == Inputs::FirstAndPatterns;
         let content = match (transfer, found.kind) {
             _ if !reads_value(command, args, key.bytes) => Content::Opaque,
-            (Transfer::Copy | Transfer::Rename, _) if found.is_large || found.value.len() > EAGER_COPY_BYTES_MAX => Content::Deferred,
+            (Transfer::Copy | Transfer::Rename, _) if found.is_large || self.value_bytes(db, key, now) > EAGER_COPY_BYTES_MAX => {
+                Content::Deferred
+            }
             (Transfer::Member, Kind::Set) => {
                 let (set, member) = (self.peek_set(db, key, now).ok()??, args.get(3));
                 // One filler stands for all other members, so that the excerpt becomes empty only if the set does.

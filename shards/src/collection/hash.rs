@@ -92,7 +92,7 @@ impl Shard {
         if !self.keeps_expired() {
             return now;
         }
-        let first = self.locate(db, key).and_then(|(_, handle)| self.record(handle).field_ends()).and_then(|ends| ends.first);
+        let first = self.locate(db, key).and_then(|(_, handle)| self.raw_record(handle).field_ends()).and_then(|ends| ends.first);
         first.map_or(now, |first| now.min(first.0.saturating_sub(1)))
     }
 

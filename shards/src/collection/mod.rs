@@ -488,8 +488,8 @@ impl Shard {
 
     /// The approximate size of a key's value, or zero if the key does not exist. O(1).
     pub fn value_bytes(&self, db: Db, key: &Key<'_>, now: u64) -> usize {
-        let Some(record) = self.live_record(db, key, now) else { return 0 };
-        if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { record.value().len() }
+        let Some(record) = self.live_raw_record(db, key, now) else { return 0 };
+        if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { self.value_len(record) }
     }
 
     /// The value that a large value's record would have if it were packed, or `None` if it already is.

@@ -26,8 +26,8 @@ impl Shard {
     pub fn seek_collection(&self, db: Db, slot: Slot, hash: u32) -> Option<SoughtIn> {
         let table = self.dbs.get(usize::from(db.0))?.table(PartitionId::of(slot))?;
         // Matching the hash alone is enough: prefetching from another key's collection is harmless.
-        let (_, handle) = table.find(hash, |handle| self.record(handle).tag().is_large())?;
-        Some(SoughtIn(LargeId::of(self.record(handle))))
+        let (_, handle) = table.find(hash, |handle| self.raw_record(handle).tag().is_large())?;
+        Some(SoughtIn(LargeId::of(self.raw_record(handle))))
     }
 
     /// First stage: prefetches the bucket for an element hash, if the collection has a hash table.

@@ -23,7 +23,7 @@ impl Shard {
     /// transaction with other commands: a server that lacks the command skips it, but would skip the whole transaction. Time and memory are
     /// proportional to the number of fields with a TTL.
     pub fn remake_deadlines(&self, db: Db, key: &Key<'_>, now: u64, emit: &mut dyn FnMut(&[&[u8]])) {
-        if !self.peek(db, key, now).is_some_and(|found| found.is_timed) {
+        if !self.peek_metadata(db, key, now).is_some_and(|found| found.is_timed) {
             return;
         }
         let Ok(Some(view)) = self.peek_view(db, key, Kind::Hash, now) else { return };

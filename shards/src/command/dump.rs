@@ -27,7 +27,7 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`
 pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = RestoreOptions::parse(call) else { return };
-    if !options.replace && shard.peek(call.db, &call.key, call.now).is_some() {
+    if !options.replace && shard.peek_metadata(call.db, &call.key, call.now).is_some() {
         return call.reply.error("BUSYKEY Target key name already exists.");
     }
     let expiry = match call.integer_at(2) {

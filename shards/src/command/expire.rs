@@ -82,7 +82,7 @@ fn set_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, comman
     let Some(only_if) = OnlyIf::parse(call) else { return };
     let Some(time) = call.integer_at(2) else { return };
     let Some(deadline_ms) = form.absolute_ms(time, call.now) else { return reply_invalid_time(call, command) };
-    let Some(found) = shard.peek(call.db, &call.key, call.now) else { return call.reply.integer(0) };
+    let Some(found) = shard.peek_metadata(call.db, &call.key, call.now) else { return call.reply.integer(0) };
     if !only_if.allows(found.deadline, deadline_ms) {
         return call.reply.integer(0);
     }
@@ -187,7 +187,7 @@ fn rounded_seconds(ms: u64) -> u64 {
 
 /// `PERSIST key`
 pub fn persist(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let has_ttl = shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.deadline.is_some());
+    let has_ttl = shard.peek_metadata(call.db, &call.key, call.now).is_some_and(|found| found.deadline.is_some());
     if has_ttl {
         shard.set_deadline(call.db, &call.key, None, call.now);
     }

@@ -9,7 +9,7 @@ use crate::shard::{HashedKey, Shard};
 use crate::wire::Span;
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
-pub use strings::get_or_share;
+pub use strings::{Unfinished, get_or_share};
 
 /// How a fused command is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ fn count_keys(shard: &mut Shard, call: &mut Call<'_, '_>, mut counts: impl FnMut
 pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let name = match shard.look(call.db, &call.key, call.now).map(|found| found.kind) {
         // Extension types are reported as this kind too.
-        Some(Kind::Stream) => shard.stored(call.db, &call.key, call.now).map_or("none", |value| value.value_type().name()),
+        Some(Kind::Stream) => shard.type_name(call.db, &call.key, call.now).unwrap_or("none"),
         kind => kind.map_or("none", Kind::name),
     };
     call.reply.status(name);
@@ -80,14 +80,14 @@ enum Existing {
 fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) -> Option<bool> {
     let (db, now) = (call.db, call.now);
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
-    if shard.peek(db, &source, now).is_none() {
+    if shard.peek_metadata(db, &source, now).is_none() {
         call.reply.error(errors::NO_SUCH_KEY);
         return None;
     }
     if source.bytes == target.bytes {
         return Some(false);
     }
-    if existing == Existing::Keep && shard.peek(db, &target, now).is_some() {
+    if existing == Existing::Keep && shard.peek_metadata(db, &target, now).is_some() {
         return Some(false);
     }
     if !shard.is_portable(db, &source, now) {
@@ -126,7 +126,7 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.error(errors::SAME_OBJECT);
     }
     let absent = shard.look(call.db, &source, call.now).is_none();
-    if absent || (!replace && shard.peek(target_db, &target, call.now).is_some()) {
+    if absent || (!replace && shard.peek_metadata(target_db, &target, call.now).is_some()) {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &source, call.now) {
@@ -142,8 +142,8 @@ pub fn r#move(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if target_db == call.db {
         return call.reply.error(errors::SAME_OBJECT);
     }
-    let absent = shard.peek(call.db, &call.key, call.now).is_none();
-    if absent || shard.peek(target_db, &call.key, call.now).is_some() {
+    let absent = shard.peek_metadata(call.db, &call.key, call.now).is_none();
+    if absent || shard.peek_metadata(target_db, &call.key, call.now).is_some() {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &call.key, call.now) {

@@ -37,6 +37,8 @@ pub struct Properties {
     pub(crate) overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>,
     /// Whether a request leaves the same state whether or not its keys had expired.
     pub(crate) ignores_old_value: Condition,
+    /// Whether a request may need the values of its keys. If so, it waits until those on disk are read.
+    pub(crate) uses_value: Condition,
     /// Whether a request writes only if its key does not exist.
     pub(crate) requires_absence: Condition,
     pub(super) padded_bytes: fn(Args<'_>) -> u64,
@@ -65,6 +67,7 @@ impl Properties {
         key_access: None,
         overwritten_ranges: |_| None,
         ignores_old_value: |_| false,
+        uses_value: |_| true,
         requires_absence: |_| false,
         padded_bytes: |_| 0,
         is_secret: |_, _| false,

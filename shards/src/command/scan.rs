@@ -254,7 +254,7 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let pattern = call.args.get(1);
     // A pattern without wildcards needs only one lookup.
     if let Some(name) = glob::literal(pattern) {
-        let present = shard.peek(call.db, &shard.key(name), call.now).is_some();
+        let present = shard.peek_metadata(call.db, &shard.key(name), call.now).is_some();
         call.reply.array(usize::from(present));
         if present {
             call.reply.bulk(name);

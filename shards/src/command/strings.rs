@@ -14,10 +14,19 @@ pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
     get_any(shard, call, false);
 }
 
-/// `GET`. With `may_share`, a large value is returned instead of copied, and the reply ends after its header.
+/// What [`get_or_share`] leaves to its caller.
+#[doc(hidden)]
+pub enum Unfinished {
+    /// A large value. The reply ends after its header.
+    Shared(SharedBytes),
+    /// The value is being read from the disk. Nothing else has happened.
+    Deferred,
+}
+
+/// `GET`. With `may_share`, it neither copies a large value nor blocks on a cold one.
 #[doc(hidden)]
 #[inline(always)]
-pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<SharedBytes> {
+pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<Unfinished> {
     if shard.reply_short(call.db, &call.key, call.now, &mut call.reply) {
         return None;
     }
@@ -26,13 +35,17 @@ pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool)
 }
 
 #[inline(never)]
-fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<SharedBytes> {
-    match shard.read_record(call.db, &call.key, call.now) {
+fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<Unfinished> {
+    let Ok(found) = shard.read_or_defer(call.db, &call.key, call.now, may_share) else { return Some(Unfinished::Deferred) };
+    match found {
         Some((_, record)) if record.tag() != Tag::of(Kind::String) => call.reply.error(errors::WRONG_TYPE),
         Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
             let (end, len) = (record.bytes().len(), record.value().len());
-            call.reply.bulk_header(len);
-            return Some(shard.heap.share(handle, end - len..end));
+            if !shard.raw_record(handle).is_stub() {
+                call.reply.bulk_header(len);
+                return Some(Unfinished::Shared(shard.heap.share(handle, end - len..end)));
+            }
+            call.reply.bulk(shard.record(handle).value());
         }
         Some((_, record)) => call.reply.bulk(record.value()),
         None => call.reply.null(),
@@ -246,7 +259,7 @@ impl<'a> SetOptions<'a> {
 
 /// `SETNX key value`
 pub fn setnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let absent = shard.peek(call.db, &call.key, call.now).is_none();
+    let absent = shard.peek_metadata(call.db, &call.key, call.now).is_none();
     if absent {
         put(shard, call, call.args.get(2), Expiry::Never);
     }
@@ -477,7 +490,7 @@ pub fn msetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.error("ERR wrong number of arguments for 'msetnx' command");
     }
     for index in (1..call.args.len()).step_by(2) {
-        if shard.peek(call.db, &call.key_at(shard, index), call.now).is_some() {
+        if shard.peek_metadata(call.db, &call.key_at(shard, index), call.now).is_some() {
             return call.reply.integer(0);
         }
     }
@@ -500,7 +513,7 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(expiry) = options.lifetime.resolve(call, "msetex") else { return };
     let keys = (2..end).step_by(2);
     for index in keys.clone() {
-        let exists = shard.peek(call.db, &call.key_at(shard, index), call.now).is_some();
+        let exists = shard.peek_metadata(call.db, &call.key_at(shard, index), call.now).is_some();
         let met = match options.condition {
             Condition::Absent => !exists,
             Condition::Present => exists,

@@ -228,7 +228,7 @@ impl Shard {
     #[doc(hidden)]
     pub fn age_access_times(&mut self, now: u64) {
         let is_lru = |policy| matches!(policy, Eviction::AllKeysLru | Eviction::VolatileLru);
-        if self.access.tracking != Tracking::Frequency && (is_lru(self.eviction) || self.bounds.policies().any(is_lru)) {
+        if self.access.tracking != Tracking::Frequency && (is_lru(self.eviction) || self.spills() || self.bounds.policies().any(is_lru)) {
             self.access.writes_fine_until_ms = now + FINE_LEASE_MS;
             self.access.has_fine = true;
             self.access.renew_stamp(now);

@@ -199,6 +199,10 @@ impl Shard {
     /// The slow path of [`Shard::make_room`].
     #[inline(never)]
     pub(super) fn reclaim(&mut self, now: u64) -> bool {
+        if self.has_relief() && !self.heap.is_almost_full() {
+            self.defer_to_spilling();
+            return true;
+        }
         let Some(mut member) = self.membership.take() else { return self.reclaim_alone(now) };
         self.budget_bytes = None;
         let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, EVICTIONS_PER_CALL_MAX, now);
@@ -211,6 +215,17 @@ impl Shard {
         self.budget_bytes = Some(if is_settled { self.used_bytes() + grant } else { 0 });
         self.membership = Some(member);
         has_addresses && has_memory
+    }
+
+    /// Evicts nothing, and drops any debt.
+    #[cold]
+    fn defer_to_spilling(&mut self) {
+        self.pace.excess_bytes_min = None;
+        let Some(member) = &self.membership else { return };
+        self.publish_usage(member);
+        member.account().debt_bytes.store(0, Relaxed);
+        member.ledger.is_exhausted.store(false, Relaxed);
+        self.budget_bytes = Some(self.used_bytes() + member.quantum_bytes());
     }
 
     /// Assigns the excess and pays a slice of this shard's debt. Returns whether a write may proceed.
@@ -294,7 +309,7 @@ impl Shard {
     /// Whether a key may be evicted at the quota of a database or, given `None`, at the server's limit.
     #[doc(hidden)]
     pub fn can_evict(&self, db: Option<Db>) -> bool {
-        let Some(db) = db else { return self.evictable_keys() > 0 };
+        let Some(db) = db else { return self.evictable_keys() > 0 || self.has_relief() };
         let (keyspace, eviction) = (&self.dbs[usize::from(db.0)], self.eviction_of(db));
         eviction != Eviction::NoEviction && if eviction.spares_lasting() { keyspace.timed() > 0 } else { keyspace.len() > 0 }
     }
@@ -322,7 +337,7 @@ impl Shard {
         if keys > 0
             && let Some(victim) = self.next_victim(None, now)
         {
-            let record = self.record(victim.entry.handle);
+            let record = self.raw_record(victim.entry.handle);
             let element_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { 0 };
             let bytes = self.heap.bytes_of(victim.entry.handle) + element_bytes;
             let mean = account.victim_bytes.load(Relaxed);

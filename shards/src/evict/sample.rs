@@ -168,7 +168,7 @@ impl Shard {
                 && let Some(Candidate { score, key }) = self.pool.candidates.pop()
             {
                 let Some((db, place)) = self.find_sampled(key) else { continue };
-                let record = self.record(key.entry.handle);
+                let record = self.raw_record(key.entry.handle);
                 let current = self.score(eviction, record, self.access.clock(now), now);
                 if (current >= score || eviction.is_random()) && self.is_evictable(db, record) {
                     self.pool.credit -= 1;
@@ -233,6 +233,11 @@ impl Shard {
         eviction != Eviction::NoEviction && (record.deadline().is_some() || !eviction.spares_lasting())
     }
 
+    /// Orders records for spilling, whatever the policy. The highest is the least used.
+    pub(crate) fn coldness(&self, record: Record<'_>, now: u64) -> u64 {
+        self.score(Eviction::AllKeysLru, record, self.access.clock(now), now)
+    }
+
     /// A record's eviction score. Higher scores are evicted first.
     #[inline(always)]
     fn score(&self, eviction: Eviction, record: Record<'_>, clock: AccessClock, now: u64) -> u64 {
@@ -280,7 +285,7 @@ impl Sampler<'_> {
             let picked = (0..tables_max).find_map(|_| {
                 let (db, partition, table) = draw_table(self.rng);
                 let entry = (0..DRAWS_MAX).find_map(|_| table.pick(self.rng.next()))?;
-                Some(Candidate { score: score(shard.record(entry.handle))?, key: Sampled { entry, partition, db } })
+                Some(Candidate { score: score(shard.raw_record(entry.handle))?, key: Sampled { entry, partition, db } })
             });
             return picked.into_iter().map(|candidate| self.pool.offer(candidate)).count();
         }
@@ -310,7 +315,7 @@ impl Sampler<'_> {
             let mut left = 2;
             shard.wheel.sample(self.rng.next(), SAMPLE_CHUNKS, &mut |id| {
                 let handle = handle_of(id);
-                if !record::is_dead(shard.heap.bytes(handle)) && shard.record(handle).deadline().is_some() {
+                if !record::is_dead(shard.heap.bytes(handle)) && shard.raw_record(handle).deadline().is_some() {
                     handles.push(handle);
                     left -= 1;
                 }
@@ -321,9 +326,9 @@ impl Sampler<'_> {
             }
         }
         for &handle in &handles {
-            let score = score(shard.record(handle));
+            let score = score(shard.raw_record(handle));
             if score >= self.pool.score_min() {
-                let key = shard.key(shard.record(handle).key());
+                let key = shard.key(shard.raw_record(handle).key());
                 let key = Sampled { entry: Entry { hash: key.hash, handle }, partition: key.partition(), db: None };
                 self.pool.offer(Candidate { score, key });
             }

@@ -216,7 +216,7 @@ impl Shard {
             while let Some(hash) = cursor.filter(|_| samples < USAGE_SAMPLES.min(table.len())) {
                 cursor = table.visit_range(hash, &mut |entry| {
                     samples += 1;
-                    bytes += self.inspect(db, &self.key(self.record(entry.handle).key()), 0).map_or(0, |found| found.memory_bytes);
+                    bytes += self.inspect(db, &self.key(self.raw_record(entry.handle).key()), 0).map_or(0, |found| found.memory_bytes);
                 });
             }
             usage.keys += table.len() as u64;

@@ -126,7 +126,7 @@ impl StreamReplay {
         let candidate = |index| {
             let key = shard.key(args.get(index));
             let first = shard.first_expiry(db, &key).filter(|at| *at <= now)?;
-            let alive_ms = match shard.peek(db, &key, 0)?.ends_at.filter(|end| end.0 <= now) {
+            let alive_ms = match shard.peek_metadata(db, &key, 0)?.ends_at.filter(|end| end.0 <= now) {
                 Some(end) => end.0.checked_sub(1)?,
                 None => first.saturating_sub(1).max(self.own_ms?),
             };
@@ -153,6 +153,6 @@ fn retry_after_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, now: u6
     let needs_absence = (logged.command.properties().requires_absence)(logged.args)
         || (logged.reply.starts_with(b"-WRONGTYPE") && keys_of(logged.command, logged.args).count() == 1);
     let expires_soon =
-        shard.peek(logged.db, &logged.key, now).and_then(|found| found.ends_at).is_some_and(|end| end.0 - now <= SKEW_MS_MAX);
+        shard.peek_metadata(logged.db, &logged.key, now).and_then(|found| found.ends_at).is_some_and(|end| end.0 - now <= SKEW_MS_MAX);
     needs_absence && expires_soon && shard.delete(logged.db, &logged.key, now) && logged.run(shard, now) == Ok(true)
 }

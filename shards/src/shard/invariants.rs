@@ -1,6 +1,7 @@
 //! Checks a shard's internal invariants.
 
 use super::Shard;
+use crate::cold::stub::charged_bytes;
 use crate::collection::LargeId;
 use crate::key::Db;
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
@@ -18,7 +19,7 @@ impl Shard {
             let is_flushed = db.is_none();
             let (mut timed, mut hashes_timed, mut len, mut record_bytes) = (0, 0, 0, 0);
             keyspace.visit(&mut |partition, entry| {
-                let record = self.record(entry.handle);
+                let record = self.raw_record(entry.handle);
                 let key = self.key(record.key());
                 assert_eq!((key.hash, key.partition()), (entry.hash, partition), "a record is stored under the wrong hash or partition");
                 let bytes = if is_flushed { 0 } else { record.bytes().len() };
@@ -31,7 +32,7 @@ impl Shard {
                     assert_eq!(self.larges.db_of(LargeId::of(record)), db, "a large collection is assigned to the wrong database");
                 }
                 len += 1;
-                record_bytes += self.heap.bytes_of(entry.handle) + ENTRY_BYTES;
+                record_bytes += charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES;
                 timed += usize::from(record.deadline().is_some());
                 hashes_timed += usize::from(!is_flushed && record.has_field_deadlines());
                 armed += usize::from(record.is_armed());
@@ -46,7 +47,7 @@ impl Shard {
         directories += self.partitions.hidden_store_bytes();
         for hidden in self.partitions.hidden_keyspaces() {
             directories += hidden.directory_bytes();
-            hidden.visit(&mut |_, entry| armed += usize::from(self.record(entry.handle).is_armed()));
+            hidden.visit(&mut |_, entry| armed += usize::from(self.raw_record(entry.handle).is_armed()));
         }
         assert_eq!(
             directories + self.larges.directory_bytes() + self.stores().bytes() + self.history.bytes(),

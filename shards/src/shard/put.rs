@@ -81,7 +81,7 @@ impl Shard {
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, located.map(|(_, handle)| handle));
         }
-        let old = located.map(|(_, handle)| self.record(handle)).filter(|record| !record.is_over(now));
+        let old = located.map(|(_, handle)| self.raw_record(handle)).filter(|record| !record.is_over(now));
         let deadline = match expiry {
             Expiry::Never => None,
             Expiry::Keep => old.and_then(Record::deadline),
@@ -106,12 +106,10 @@ impl Shard {
             keyspace.note_field_deadlines(false, field_end.is_some());
             return self.arm(handle, now);
         };
-        let record = self.record(handle);
+        let record = self.raw_record(handle);
         let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
         let had_field_deadlines = record.has_field_deadlines();
-        if record.tag().is_large() {
-            self.free_large_later(handle);
-        }
+        self.free_outside_record(Some(db), handle);
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.note_deadline(old_deadline, deadline);
         keyspace.note_field_deadlines(had_field_deadlines, field_end.is_some());
@@ -134,7 +132,7 @@ impl Shard {
     #[inline(always)]
     fn note_new_key(&mut self, db: Db, key: &Key<'_>, expired: Option<(Place, Handle)>, now: u64) -> u32 {
         if let Some((_, handle)) = expired {
-            self.touch_key(db, key.bytes, Shard::fate_of(self.record(handle)));
+            self.touch_key(db, key.bytes, Shard::fate_of(self.raw_record(handle)));
             self.counts.expired += 1;
             self.expired.note(db, key.bytes);
         }

@@ -10,7 +10,7 @@ impl Shard {
     /// The whole record in its canonical layout, for another core, the WAL or a peer. `None` if the key does not exist.
     pub fn export(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
         let (_, handle) = self.locate_live(db, key, now)?;
-        let mut bytes = self.whole(self.record(handle)).into_owned();
+        let mut bytes = self.whole(self.raw_record(handle)).into_owned();
         self.access.clock(now).export(&mut bytes);
         Some(bytes)
     }
@@ -61,7 +61,7 @@ impl Shard {
     /// Moves a large collection of any size, with its TTL, to another key or database, replacing any existing value. Returns `false`
     /// without changes if the source is not a large collection.
     pub(crate) fn carry_large(&mut self, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) -> bool {
-        let Some(record) = self.live_record(source.0, source.1, now).filter(|record| record.tag().is_large()) else { return false };
+        let Some(record) = self.live_raw_record(source.0, source.1, now).filter(|record| record.tag().is_large()) else { return false };
         let (tag, value, access, deadline) = (record.tag(), record.value().to_vec(), record.access(), record.deadline());
         self.before_change(source.0, source.1);
         self.put_tagged(target.0, target.1, tag, &value, deadline.map_or(Expiry::Never, Expiry::At), now);
@@ -72,9 +72,9 @@ impl Shard {
         true
     }
 
-    /// A record's bytes with its full value. Packs a large collection, in O(n).
-    pub(crate) fn whole<'s>(&self, record: Record<'s>) -> Cow<'s, [u8]> {
-        let Some(value) = self.flattened(record) else { return Cow::Borrowed(record.bytes()) };
+    /// A raw record's bytes with its full value. Reads a cold value, and packs a large collection in O(n).
+    pub(crate) fn whole<'s>(&'s self, record: Record<'s>) -> Cow<'s, [u8]> {
+        let Some(value) = self.flattened(record) else { return self.resolve_once(record) };
         let (key, deadline) = (record.key(), record.deadline());
         let shape = Shape::new(key.len(), value.len(), deadline);
         let mut bytes = vec![0; shape.bytes()];

@@ -22,6 +22,9 @@ use std::mem::take;
 /// Once the remembered keys take this much memory, the next step finishes the digest.
 const CHANGED_BYTES_MAX: usize = 64 << 20;
 
+/// A cold value counts as this many records, because it is read with a blocking call.
+const COLD_RECORD_COST: usize = 128;
+
 /// A finished digest. Those of several shards combine by wrapping addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,7 +65,7 @@ impl Digest {
     }
 
     fn add_record(&mut self, shard: &Shard, db: Db, handle: Handle, cutoff_ms: u64) {
-        let record = Found::new(shard.record(handle));
+        let record = Found::of_raw(shard.raw_record(handle));
         if !record.is_over(cutoff_ms) {
             let value = shard.digest_of_value(db, &shard.key(record.key), cutoff_ms).wrapping_add(record.kind as u64);
             self.add(db, record.key, &value.to_le_bytes());
@@ -86,8 +89,8 @@ impl DigestScan {
             }
             let mut visited = 0;
             let next = table.visit_range(scan.hash, &mut |entry| {
-                visited += 1;
-                if !scan.changed.contains(shard.record(entry.handle).key()) {
+                visited += if shard.raw_record(entry.handle).is_stub() { COLD_RECORD_COST } else { 1 };
+                if !scan.changed.contains(shard.raw_record(entry.handle).key()) {
                     digest.add_record(shard, db, entry.handle, *cutoff_ms);
                 }
             });

@@ -6,9 +6,12 @@
 //!
 //! Long records are emitted in slices, and large collections in parts by the same algorithm over their elements
 //! ([`crate::collection::snapshot_cursor`]). A collection modified before the scan reaches it starts its cursor then and is queued.
+//!
+//! A cold value is queued while it is read from the disk, and stays cold.
 
 use super::digest::DigestScan;
 use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
+use crate::cold::Reader;
 use crate::collection::LargeId;
 use crate::collection::field_ttl;
 use crate::collection::pack::Packer;
@@ -28,6 +31,8 @@ pub(crate) const NOT_WALKING: u16 = u16::MAX;
 
 /// Entries per batch, so that their records are prefetched before the first is read.
 const ENTRIES_AHEAD: usize = 16;
+/// Cold values that are read at once.
+const COLD_AHEAD: usize = 96;
 
 /// The outcome of one scan step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +68,10 @@ pub(crate) struct Walk {
     /// Large collections that the scan has reached, or that were modified ahead of it. They are emitted one at a time, after the long
     /// records.
     collections: VecDeque<Collection>,
+    /// Keys that the scan has reached, and whose values are being read.
+    cold: VecDeque<(Db, Box<[u8]>)>,
+    /// The last step could not continue without one of those.
+    awaits_disk: bool,
     count: u64,
     digest: u64,
     is_invalidated: bool,
@@ -174,6 +183,8 @@ impl Shard {
             out: Vec::new(),
             long: VecDeque::new(),
             collections: VecDeque::new(),
+            cold: VecDeque::new(),
+            awaits_disk: false,
             count: 0,
             digest: 0,
             is_invalidated: false,
@@ -194,16 +205,22 @@ impl Shard {
         std::mem::swap(&mut walk.out, out);
         let from = walk.out.len();
         let mut left = records.max(1);
+        walk.awaits_disk = false;
         let is_done = loop {
             if !walk.long.is_empty() {
                 self.step_long(&mut walk, SLICE_BYTES);
             } else if !walk.collections.is_empty() {
                 let budget = Budget { len: left, bytes: bytes.saturating_sub(walk.out.len() - from) };
                 left = left.saturating_sub(self.step_collection(&mut walk, budget).max(1));
+            } else if self.step_cold(&mut walk) {
+                left -= 1;
+            } else if walk.cold.len() >= COLD_AHEAD || (!walk.cold.is_empty() && usize::from(walk.db) == self.dbs.len()) {
+                walk.awaits_disk = true;
+                break false;
             } else {
                 let (seen, is_end) = self.step_entries(&mut walk, left.min(ENTRIES_AHEAD));
                 left = left.saturating_sub(seen.max(1));
-                if is_end && walk.long.is_empty() && walk.collections.is_empty() {
+                if is_end && walk.long.is_empty() && walk.collections.is_empty() && walk.cold.is_empty() {
                     break true;
                 }
             }
@@ -218,6 +235,17 @@ impl Shard {
         }
         self.walk = Some(walk);
         Step::More
+    }
+
+    /// Whether the next step of the scan needs a read from the spill log to complete.
+    #[doc(hidden)]
+    pub fn snapshot_awaits_disk(&self) -> bool {
+        self.walk.as_ref().is_some_and(|walk| walk.awaits_disk)
+    }
+
+    /// Whether the scan is emitting this key's record in slices, for which it must stay in memory.
+    pub(crate) fn is_being_sliced(&self, db: Db, key: &[u8]) -> bool {
+        self.walk.as_ref().is_some_and(|walk| walk.long.iter().any(|long| long.db == db && *long.key == *key))
     }
 
     /// Ends the scan, finished or not.
@@ -265,12 +293,15 @@ impl Shard {
         if (db.0, hash) < (walk.db, walk.hash) {
             if let Some(index) = walk.long.iter().position(|long| long.db == db && *long.key == *key) {
                 self.finish_long(&mut walk, index);
+            } else if let Some(index) = walk.cold.iter().position(|cold| cold.0 == db && *cold.1 == *key) {
+                walk.cold.remove(index);
+                self.emit_whole(&mut walk, db, old.expect("the key is unchanged since the scan reached it"));
             }
         } else if !walk.has_changed(db.0, key) {
             if let Some(old) = old
                 && !self.begin_collection(&mut walk, db, old)
             {
-                walk.emit(db, Record::trusted(&self.whole(self.record(old))), self.access.latest_clock());
+                self.emit_whole(&mut walk, db, old);
             }
             walk.changed.entry(db.0).or_default().insert(key.into());
             walk.changed_bytes += key.len() + size_of::<Box<[u8]>>();
@@ -281,7 +312,7 @@ impl Shard {
     /// Like [`Shard::before_write`], for a record that is about to be removed.
     #[cold]
     pub(crate) fn before_removal(&mut self, db: Db, handle: Handle) {
-        let key = self.record(handle).key().to_vec();
+        let key = self.raw_record(handle).key().to_vec();
         self.before_write(db, &self.key(&key), Some(handle));
     }
 
@@ -291,12 +322,13 @@ impl Shard {
         self.indexing.note_databases(dbs);
         self.digest_before_replacing(|_, db| dbs.contains(&db));
         let Some(walk) = &mut self.walk else { return };
-        let is_finished = |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db);
+        let is_finished =
+            |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db) && walk.cold.iter().all(|cold| cold.0 != *db);
         // An empty table may have had records when the scan began, but all have been emitted by now.
         let is_empty = |db: &Db| self.dbs[usize::from(db.0)].table(walk.partition).is_none_or(|table| table.len() == 0);
         if !dbs.iter().all(is_finished) && !dbs.iter().all(is_empty) {
             walk.is_invalidated = true;
-            (walk.changed, walk.changed_bytes, walk.out, walk.long) = Default::default();
+            (walk.changed, walk.changed_bytes, walk.out, walk.long, walk.cold) = Default::default();
             let collections = std::mem::take(&mut walk.collections);
             self.update_scanned_from();
             self.end_collections(collections);
@@ -350,6 +382,25 @@ impl Shard {
         len
     }
 
+    fn emit_whole(&self, walk: &mut Walk, db: Db, handle: Handle) {
+        let record = self.raw_record(handle);
+        if !record.is_over(walk.clock_ms) {
+            walk.emit(db, Record::trusted(&self.whole(record)), self.access.latest_clock());
+        }
+    }
+
+    /// Emits the first queued cold value if it has been read. Returns whether it did.
+    fn step_cold(&self, walk: &mut Walk) -> bool {
+        let Some(&(db, ref key)) = walk.cold.front() else { return false };
+        let (_, handle) = self.locate(db, &self.key(key)).expect("the key is unchanged since the scan reached it");
+        let is_ready = self.prefetch_stub(self.raw_record(handle), Reader::Background);
+        if is_ready {
+            walk.cold.pop_front();
+            self.emit_whole(walk, db, handle);
+        }
+        is_ready
+    }
+
     /// Emits the rest of a long record that is about to change.
     fn finish_long(&self, walk: &mut Walk, index: usize) {
         if index == 0 {
@@ -362,8 +413,8 @@ impl Shard {
 
     fn record_of(&self, partition: PartitionId, long: &Long) -> Option<Record<'_>> {
         let table = self.dbs[usize::from(long.db.0)].table(partition)?;
-        let (_, handle) = table.find(long.hash, |handle| self.record(handle).key() == &*long.key)?;
-        Some(self.record(handle))
+        let (_, handle) = table.find(long.hash, |handle| self.raw_record(handle).key() == &*long.key)?;
+        Some(self.raw_record(handle))
     }
 
     /// Emits the next slice of the first long record.
@@ -391,14 +442,19 @@ impl Shard {
             }
         }
         for (db, Entry { hash, handle }) in &entries {
-            let record = self.record(*handle);
+            let record = self.raw_record(*handle);
             if walk.has_changed(db.0, record.key()) {
                 continue;
             }
             if record.is_over(walk.clock_ms) || self.begin_collection(walk, *db, *handle) {
                 continue;
             }
-            let record = self.record(*handle);
+            let record = self.raw_record(*handle);
+            if record.is_stub() {
+                self.prefetch_stub(record, Reader::Background);
+                walk.cold.push_back((*db, record.key().into()));
+                continue;
+            }
             let whole = self.whole(record);
             // Slices are read from the record, which does not hold a large value.
             if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {

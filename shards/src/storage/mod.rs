@@ -4,4 +4,5 @@ pub(crate) mod arena;
 pub(crate) mod bytes;
 pub(crate) mod heap;
 pub(crate) mod record;
+pub(crate) mod retained;
 pub(crate) mod table;

@@ -64,6 +64,17 @@ impl Tag {
     /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code, as a varint.
     pub(crate) const EXTENSION: Tag = Tag(KIND_EXTENSION);
 
+    /// The tag of a [stub](crate::cold::stub), which has no [`Kind`]. Meaningful only in one shard's memory.
+    pub(crate) const STUB: Tag = Tag(KIND_STUB);
+
+    pub(crate) fn bits(self) -> u8 {
+        self.0
+    }
+
+    pub(crate) fn from_bits(bits: u8) -> Tag {
+        Tag(bits)
+    }
+
     /// This tag with the large flag set or cleared.
     #[inline]
     pub(crate) fn with_large(self, is_large: bool) -> Tag {
@@ -213,6 +224,8 @@ const _: () = assert!(HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() =
 const KIND_MASK: u8 = 0x0F;
 /// The last usable type code: 7 with [`KIND_LARGE`] would be [`KIND_DEAD`].
 const KIND_EXTENSION: u8 = 0x06;
+/// The value is on disk.
+const KIND_STUB: u8 = 0x07;
 /// The value is a large collection's ID.
 const KIND_LARGE: u8 = 0x08;
 /// A deleted record's slot, reserved until the wheel drops its handle.
@@ -353,6 +366,12 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn tag(self) -> Tag {
         Tag(self.head().kind_flags & (KIND_MASK | FLAG_EXTENDED))
+    }
+
+    /// Whether it stands for a record whose value is cold.
+    #[inline(always)]
+    pub(crate) fn is_stub(self) -> bool {
+        self.head().kind_flags & KIND_MASK == KIND_STUB
     }
 
     #[inline]

@@ -11,6 +11,7 @@ pub mod json;
 pub(crate) mod samples;
 pub(crate) mod string;
 
+use crate::cold::stub::Stub;
 use crate::collection::members::Members;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::snapshot_cursor::{Budget, WHOLE_BYTES_MAX, WHOLE_LEN_MAX};
@@ -252,7 +253,8 @@ impl Type {
     /// The type of a trusted record.
     #[inline]
     pub(crate) fn of(record: Record<'_>) -> Type {
-        Type::identify(record.tag(), record.value()).expect("a stored record has a known type")
+        let identified = Type::identify(record.tag(), record.value());
+        identified.or_else(|| Stub::of(record).map(Stub::value_type)).expect("a stored record has a known type")
     }
 
     /// The type without a prefix that a public [`Kind`] names.
@@ -385,7 +387,7 @@ impl Shard {
     /// The name that `TYPE` reports for a live key. Unlike [`Kind`], it distinguishes the extension types.
     #[doc(hidden)]
     pub fn type_name(&self, db: Db, key: &Key<'_>, now: u64) -> Option<&'static str> {
-        self.stored(db, key, now).map(|value| value.value_type().name())
+        self.live_raw_record(db, key, now).map(|record| Type::of(record).name())
     }
 
     /// Stores a validated packed value, in the large form if it exceeds the pack limits.

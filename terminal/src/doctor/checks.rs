@@ -39,7 +39,7 @@ fn finding(check: &'static str, verdict: Verdict, measured: impl Into<String>, r
 
 /// Runs all checks, skipping those whose inputs are unavailable.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let checks = [backend, memory_limit, access, durability, files];
+    let checks = [backend, memory_limit, cold_data, access, durability, files];
     let now = problems(&facts.info).into_iter().map(|problem| Finding {
         check: "health",
         verdict: Verdict::Bad,
@@ -89,6 +89,41 @@ fn memory_limit(facts: &Facts) -> Option<Finding> {
         return finding(CHECK, Verdict::Bad, measured, "The OOM killer may terminate the server before it reaches maxmemory.", fix);
     }
     good(CHECK, measured)
+}
+
+fn cold_data(facts: &Facts) -> Option<Finding> {
+    /// About twenty times the latency of a local SSD.
+    const SLOW_READ_US: u64 = 5000;
+    /// Fewer reads say little about the disk or the workload.
+    const READS_MIN: u64 = 1000;
+    const CHECK: &str = "cold data";
+    let (status, count) = (facts.info.get("spill_status")?, |name| facts.info.count(name).unwrap_or(0));
+    let (live, capacity, reads) = (count("spill_live_bytes"), count("spill_capacity_bytes"), count("spill_reads"));
+    let measured = format!(
+        "{} of {} on disk, {} in memory; read p50 {} µs, p99 {} µs; write amplification {}",
+        bytes(live),
+        bytes(capacity),
+        bytes(count("used_memory")),
+        count("spill_read_p50_usec"),
+        count("spill_read_p99_usec"),
+        facts.info.get("spill_write_amplification")?
+    );
+    let (verdict, reason, fix) = if status == "failing" {
+        (
+            Verdict::Bad,
+            "Spill files cannot be written, so maxmemory-policy applies.",
+            "free disk space or replace the disk; see the server log",
+        )
+    } else if live >= capacity / 10 * 9 {
+        (Verdict::Advice, "When this space is used up, maxmemory-policy applies.", "restart with a higher --disk-limit")
+    } else if reads >= READS_MIN && count("spill_read_p50_usec") > SLOW_READ_US {
+        (Verdict::Advice, "Reads of cold data are slow.", "put the data directory on a local SSD, or raise maxmemory")
+    } else if count("spill_blocking_reads") >= READS_MIN.max(reads) {
+        (Verdict::Advice, "Most reads of cold data stop their core.", "declare the keys of scripts, or raise maxmemory")
+    } else {
+        return good(CHECK, measured);
+    };
+    finding(CHECK, verdict, measured, reason, fix)
 }
 
 /// Whether every TCP port requires a client certificate. Only Corewheel has `http-plain`.

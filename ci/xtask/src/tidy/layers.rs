@@ -20,6 +20,7 @@ const FEATURES: &[(&str, &[&str])] = &[
     ("pubsub", &["net"]),
     ("replica_set", &[]),
     ("scripting", &[]),
+    ("spill", &[]),
     ("system", &[]),
 ];
 

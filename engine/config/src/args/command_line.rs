@@ -24,6 +24,10 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub options: ServerOptions,
 
+    /// Disk space in --dir for data that does not fit in --maxmemory, such as 80gb. Default: all data stays in memory.
+    #[arg(long, value_name = "BYTES")]
+    disk_limit: Option<String>,
+
     #[command(flatten)]
     replica_set: PeerFlags,
 }
@@ -107,7 +111,8 @@ impl ServerArgs {
         let mut options = self.options.clone();
         options.config = self.file.clone().or(options.config);
         let mut sources = ConfigSources::load(options.config.as_deref(), std::env::vars_os())?;
-        sources.add_flags(&[&self.directives[..], &self.replica_set.0].concat(), &options.sets)?;
+        let disk_limit = self.disk_limit.as_ref().map(|bytes| format!("disk-limit {}", quote(bytes)));
+        sources.add_flags(&[&self.directives[..], disk_limit.as_slice(), &self.replica_set.0].concat(), &options.sets)?;
         let mut warnings = Vec::new();
         if options.otlp_endpoint.is_none() {
             match otel::endpoint(|name| std::env::var(name).ok()) {

@@ -14,6 +14,10 @@ pub struct Extended {
     pub(crate) default: &'static str,
 }
 
+pub const DISK_LIMIT: Extended = Extended { name: "disk-limit", default: "0" };
+/// The smallest `disk-limit`, for each core.
+pub const DISK_LIMIT_PER_CORE_MIN: u64 = 8 << 20;
+pub const DISK_SPILL_ALL: Extended = Extended { name: "disk-spill-all", default: "no" };
 /// The largest share of a limit that history may take.
 pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 pub const HTTP_CONNECTIONS_MAX: Extended = Extended { name: "http-max-connections", default: "1024" };

@@ -544,6 +544,8 @@ impl Settings {
         let inert = self.inert.iter_mut().take(INERT.len()).find(|(known, _)| *known == name);
         let result = match (name, inert) {
             ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
+            ("disk-limit", _) => table::DISK_BYTES.check(value).and_then(|value| extended::DISK_LIMIT.store(self, &value)),
+            ("disk-spill-all", _) => Kind::Switch.check(value).and_then(|value| extended::DISK_SPILL_ALL.store(self, &value)),
             ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
             ("http-max-connections", _) => {
                 table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))

@@ -8,7 +8,9 @@ use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
     number,
 };
-use crate::settings::extended::{HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, SQL_MEMORY_MIB, policy_name, set_policy};
+use crate::settings::extended::{
+    DISK_LIMIT, DISK_SPILL_ALL, HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, SQL_MEMORY_MIB, policy_name, set_policy,
+};
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use netio::Listen;
@@ -17,6 +19,7 @@ use shards::events::Classes;
 use Kind::{Bytes, Count, Switch, Text, Word};
 
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
+pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
@@ -124,6 +127,20 @@ pub static SETTINGS: &[Setting] = &[
         summary: "Data directory for the WAL and snapshots. Without it, nothing is persisted.",
         kind: Text("a path"),
         get: |s| s.dir.clone().map_or_else(std::env::current_dir, Ok).map_or_else(|_| String::new(), |dir| dir.display().to_string()),
+        set: None,
+    },
+    Setting {
+        name: "disk-limit",
+        summary: "Disk space in the data directory for data that does not fit in maxmemory; 0 keeps all data in memory.",
+        kind: DISK_BYTES,
+        get: |s| DISK_LIMIT.text(s).to_owned(),
+        set: None,
+    },
+    Setting {
+        name: "disk-spill-all",
+        summary: "With disk-limit, move every value to disk at once, however small or hot. For tests.",
+        kind: Kind::Switch,
+        get: |s| DISK_SPILL_ALL.text(s).to_owned(),
         set: None,
     },
     field!("drain-delay-s", drain_delay_s, Count(0, 3600, "seconds"))

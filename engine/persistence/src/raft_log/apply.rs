@@ -59,6 +59,20 @@ pub fn apply(
     applied
 }
 
+/// Starts to read the cold values that replaying a batch's `partitions` needs. Returns whether they are all there.
+pub fn prefetch(batch: &Batch, shard: &Shard, partitions: &Range<u16>) -> bool {
+    let mut is_ready = true;
+    for payload in &batch.payloads {
+        // Replay reports what is malformed.
+        let (entries, _) = split_payload(payload).unwrap_or_default();
+        let count = payload.last_lsn.0.wrapping_add(1).wrapping_sub(payload.first_lsn.0) as u32;
+        for (_, entry) in appended(entries, count, payload.clock_ms).map_while(Result::ok) {
+            is_ready &= !partitions.contains(&entry.partition) || shard.prefetch_entry(&entry);
+        }
+    }
+    is_ready
+}
+
 /// Whether later entries of the partition may have earlier timestamps.
 fn resets_clock(entry: &Entry<'_>) -> bool {
     entry.body == Body::Tick && entry.partition != PARTITION_ALL

@@ -6,6 +6,6 @@ mod standalone_wal;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{ApplyError, Changed, apply};
+pub use apply::{ApplyError, Changed, apply, prefetch};
 pub use codec::LogCodec;
 pub use standalone_wal::StandaloneWal;

@@ -228,6 +228,9 @@ async fn find_node(
     if listed.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
         ctx.unlink(&directory.unlogged()).await?;
     }
+    if listed.iter().any(|entry| entry.is_directory && directory.root().join(&entry.name) == directory.spill()) {
+        crate::spill::delete_files(ctx, directory).await?;
+    }
     if listed.iter().any(|entry| entry.name == "node") {
         return read_node(ctx, directory, level).await;
     }

@@ -192,8 +192,9 @@ impl ShardSnapshot {
                     return Err(Ended::Cancelled);
                 }
                 // A rate-limited move can take minutes, so a member sleeps between attempts.
-                let mut has_slept = self.positions.is_none();
-                self.ctx.until(|| std::mem::replace(&mut has_slept, true).then_some(())).await;
+                if self.positions.is_some() {
+                    self.ctx.sleep().await;
+                }
                 self.ctx.yield_now().await;
                 continue;
             };
@@ -231,11 +232,11 @@ impl ShardSnapshot {
                 return Err(Ended::Cancelled);
             }
             let mut items = std::mem::take(&mut output.items);
-            let (items, step) = self
+            let (items, step, awaits_disk) = self
                 .ctx
                 .with_shard(move |state| {
                     let step = state.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
-                    (items, step)
+                    (items, step, state.shard.snapshot_awaits_disk())
                 })
                 .await;
             output.items = items;
@@ -245,6 +246,7 @@ impl ShardSnapshot {
                 return Err(failure.into());
             }
             match step {
+                Step::More if awaits_disk => self.ctx.sleep().await,
                 Step::More => self.ctx.yield_now().await,
                 Step::Done { count, digest } => {
                     self.ctx.with_shard(|state| state.scan_lock.leave(Scanner::Snapshot)).await;

@@ -73,7 +73,7 @@ impl Blocked {
             // The shard may have been transferred to the lock holder.
             return Retry::Locked;
         }
-        let kind = shard.peek(db, &shard.key(key), ctx.now.wall.0).map(|found| found.kind);
+        let kind = shard.peek_metadata(db, &shard.key(key), ctx.now.wall.0).map(|found| found.kind);
         let Some(waiter) = self.list.next_waiter(db, key, kind) else { return Retry::Finished };
         let client = waiter.client;
         let WaitScope::Whole(request, hash, slot) = &waiter.scope else {

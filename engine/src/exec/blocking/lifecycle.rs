@@ -78,6 +78,9 @@ impl<K: Kernel> Core<K> {
                 }
                 match held_key(request.command, request.args(), request.db, &self.executor.holds).map(Box::<[u8]>::from) {
                     Some(locked) => self.executor.holds.wait(request.db, &locked, Waiter::Own(handle, hash, slot, request)),
+                    None if self.executor.awaits_disk(request.command, request.args(), request.db) => {
+                        self.schedule(Waiter::Own(handle, hash, slot, request));
+                    }
                     None => self.attempt(self.id, handle, request, hash, slot),
                 }
             }

@@ -7,7 +7,7 @@ use super::Executor;
 use crate::exec::admission::shard::Demand;
 use base::request::Job;
 use shards::Shard;
-use shards::command::fused::{self, Fused, Op, SharedBytes};
+use shards::command::fused::{self, Fused, Op, SharedBytes, Unfinished};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, strings};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
@@ -20,6 +20,9 @@ const LARGE_BYTES: usize = 4096;
 
 /// Where the requests of a streak come from, and where their replies go.
 pub(crate) trait Streak<'a> {
+    /// Whether a request that needs the disk may be left to the caller. Otherwise it blocks.
+    const MAY_DEFER: bool = true;
+
     /// Moves on to the next request, if it has the same command and may run now. Otherwise nothing changes.
     fn advance(&mut self, executor: &Executor) -> Option<Job<'a>>;
 
@@ -37,6 +40,8 @@ pub(crate) struct StreakEnd {
     pub(crate) ended_ns: u64,
     /// A large value. The reply then holds only its header, and lacks the final line ending.
     pub(crate) value: Option<SharedBytes>,
+    /// It has not run and has no reply, because it [awaits the disk](Executor::awaits_disk).
+    pub(crate) is_deferred: bool,
 }
 
 impl Executor {
@@ -102,7 +107,7 @@ impl Executor {
         streak: &mut S,
         out: &mut Vec<u8>,
         (started_ns, clock): (u64, impl Fn() -> u64),
-        handler: impl Fn(&mut Shard, &mut Call<'_, '_>, &S) -> Option<SharedBytes>,
+        handler: impl Fn(&mut Shard, &mut Call<'_, '_>, &S) -> Option<Unfinished>,
     ) -> StreakEnd {
         debug_assert!(!job.no_touch && self.streak.untimed == 0);
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
@@ -111,16 +116,24 @@ impl Executor {
         let mut count = 0;
         loop {
             let from = out.len();
+            // `GET` finds out by itself, which saves a lookup.
+            if MAY_WRITE && S::MAY_DEFER && self.awaits_disk(job.command, job.args, job.db) {
+                return self.defer(job.command, count, from, (started_ns, clock));
+            }
             if writes && let Err(error) = self.admit(Demand::Command(&job, command), job.now) {
                 self.streak.untimed = count;
-                return StreakEnd { from, ended_ns: self.reject(&job, error, out, started_ns, clock), value: None };
+                return StreakEnd { from, ended_ns: self.reject(&job, error, out, started_ns, clock), value: None, is_deferred: false };
             }
             let changes_before = self.shard.changes();
             if has_consumers {
                 self.shard.heed_retold(is_logged);
             }
             let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
-            let mut value = handler(&mut self.shard, &mut call, streak);
+            let mut value = match handler(&mut self.shard, &mut call, streak) {
+                None => None,
+                Some(Unfinished::Shared(value)) => Some(value),
+                Some(Unfinished::Deferred) => return self.defer(job.command, count, from, (started_ns, clock)),
+            };
             // Most reads concern no consumer.
             if has_consumers && (writes || self.notices.is_on() || self.shard.has_removals() || self.journal.may_delay_reads()) {
                 self.publish_change(&job, command, changes_before);
@@ -145,8 +158,21 @@ impl Executor {
             }
             self.streak.untimed = count;
             self.streak.fused_total += u64::from(count) + 1;
-            return StreakEnd { from, ended_ns: self.conclude(&job, &out[from..], (started_ns, clock()), evicted_before, is_due), value };
+            return StreakEnd {
+                from,
+                ended_ns: self.conclude(&job, &out[from..], (started_ns, clock()), evicted_before, is_due),
+                value,
+                is_deferred: false,
+            };
         }
+    }
+
+    /// Ends a streak of `count` requests before one that must wait for the disk.
+    #[cold]
+    fn defer(&mut self, command: u16, count: u32, from: usize, (started_ns, clock): (u64, impl Fn() -> u64)) -> StreakEnd {
+        self.streak.untimed = count;
+        self.streak.fused_total += u64::from(count);
+        StreakEnd { from, ended_ns: self.end_timing_batch(command, started_ns, clock), value: None, is_deferred: true }
     }
 }
 
@@ -161,6 +187,8 @@ pub(crate) fn append_value(out: &mut Vec<u8>, value: &[u8]) {
 pub(crate) struct Alone<'k>(pub(crate) &'k [HashedKey]);
 
 impl<'a> Streak<'a> for Alone<'_> {
+    const MAY_DEFER: bool = false;
+
     fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
         None
     }

@@ -178,13 +178,13 @@ impl Requests {
                 cursor.forward(&run.source, to, mesh);
             } else {
                 let job = cursor.job(request, request.key_index);
-                let mut from = output.len();
+                let (mut from, mut is_deferred) = (output.len(), false);
                 if let Source::Large(large) = &run.source {
                     executor.shard.offer_buffer(large.1.take());
                 }
                 if let Some(fused) = request.fused.filter(|fused| !job.no_touch && executor.may_fuse(fused)) {
                     let end = executor.run_streak((fused, job), &mut cursor, output, true, (*stamp_ns, || kernel.stamp_ns()));
-                    (from, *stamp_ns) = (end.from, end.ended_ns);
+                    (from, *stamp_ns, is_deferred) = (end.from, end.ended_ns, end.is_deferred);
                     match end.value {
                         Some(value) if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() => {
                             cursor.conn.send_shared(output, [Piece::Shared(value)]);
@@ -194,6 +194,9 @@ impl Requests {
                         Some(value) => append_value(output, &value),
                         None => {}
                     }
+                } else if executor.awaits_disk(job.command, job.args, job.db) {
+                    *stamp_ns = executor.end_timing_batch(job.command, *stamp_ns, || kernel.stamp_ns());
+                    is_deferred = true;
                 } else {
                     timers.end_quiet();
                     // With key hooks active, any write can end the loop, so timing is not batched.
@@ -204,7 +207,10 @@ impl Requests {
                     executor.shard.offer_buffer(None);
                 }
                 let mut until = Lsn(0);
-                if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
+                if is_deferred {
+                    (cursor.may_queue, cursor.conn.has_queued_locally) = (true, true);
+                    cursor.forward(&run.source, *id, mesh);
+                } else if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
                     until = cursor.hold_reply(executor, output, from);
                     disk_is_behind = executor.journal.is_full();
                 }

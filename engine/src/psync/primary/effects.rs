@@ -293,7 +293,8 @@ impl Effects {
             return;
         }
         let Some((first, key)) = keys.first() else { return };
-        let is_one_command = keys.len() == 1 && shard.peek(*first, &shard.key(key), now).is_none_or(|found| found.kind == Kind::String);
+        let is_one_command =
+            keys.len() == 1 && shard.peek_metadata(*first, &shard.key(key), now).is_none_or(|found| found.kind == Kind::String);
         let is_group = !is_one_command && self.group.is_none();
         if is_group {
             self.begin_group();
@@ -313,7 +314,7 @@ impl Effects {
     pub(super) fn record_deferred(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         let key = shard.key(key);
         // If the key was replaced meanwhile, that write has been propagated.
-        if self.may_emit() && shard.peek(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
+        if self.may_emit() && shard.peek_metadata(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
             self.close_chunk();
             self.begin_group();
             self.emit_outcome(shard, db, &key, now);
@@ -439,7 +440,7 @@ impl Effects {
     }
 
     fn emit_expiry(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
-        match shard.peek(db, key, now).map(|found| found.deadline) {
+        match shard.peek_metadata(db, key, now).map(|found| found.deadline) {
             None => self.emit(db, &[b"DEL", key.bytes]),
             Some(None) => self.emit(db, &[b"PERSIST", key.bytes]),
             Some(Some(at)) => self.emit(db, &[b"PEXPIREAT", key.bytes, Digits::of_u64(at.0).as_bytes()]),
@@ -541,7 +542,7 @@ impl Effects {
 
 /// Whether a value is large enough to track in [`ScanProgress::known`].
 fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-    shard.peek(db, key, now).is_some_and(|found| found.is_large || found.value.len() > VALUE_BYTES_LONG)
+    shard.peek_metadata(db, key, now).is_some_and(|found| found.is_large || shard.value_bytes(db, key, now) > VALUE_BYTES_LONG)
 }
 
 /// Appends a command as a RESP array.

@@ -40,12 +40,13 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
         let Totals { client_bytes, replica_bytes, sending_bytes, .. } = self.clients.totals();
         let (connections, replicas) = (self.clients.table_bytes() + client_bytes, self.replication.waiting_bytes() + replica_bytes);
+        let spill_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().memory_bytes());
         MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
             // Output that the I/O backend is still sending is counted with its client.
             kernel: self.kernel.memory_bytes().saturating_sub(sending_bytes) as u64,
             lanes: self.mesh.memory_bytes() as u64,
-            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes()) as u64,
+            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes() + spill_bytes) as u64,
             backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
             replicas: replicas as u64,
         }

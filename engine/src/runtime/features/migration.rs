@@ -108,7 +108,7 @@ impl<K: Kernel> Core<K> {
                 return ShardResponse::Failed(why);
             }
             let Some(payload) = bulk_of(&reply) else { continue };
-            let deadline = executor.shard.peek(*db, &executor.shard.key(key), now).and_then(|found| found.deadline);
+            let deadline = executor.shard.peek_metadata(*db, &executor.shard.key(key), now).and_then(|found| found.deadline);
             let ttl_ms = deadline.map_or(0, |deadline| deadline.0.saturating_sub(now).max(1));
             let mut watched = watches.watch(&executor.shard, (*db, key.clone()), now);
             if holds {

@@ -11,6 +11,7 @@ mod psync;
 mod pubsub;
 mod replica_set;
 mod scripting;
+pub(crate) mod spill;
 mod system;
 
 pub(super) use replica_set::member;

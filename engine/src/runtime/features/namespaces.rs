@@ -69,6 +69,9 @@ impl<K: Kernel> Core<K> {
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
         }
+        if let Some(spiller) = self.spiller.as_ref().filter(|_| erased.next == Cursor::default()) {
+            spiller.log().erase_deleted();
+        }
         self.executor.depends = until;
         erased
     }

@@ -258,6 +258,7 @@ impl Executor {
         started_ns: u64,
         clock: impl FnOnce() -> u64,
     ) -> u64 {
+        self.shard.limit_cold_copies();
         let args = request.args();
         let key = first_key_hashed(request.command, args, &self.shard);
         let job = Job { command: request.command, args, key, db: request.db, proto: request.proto, now, no_touch: request.no_touch };

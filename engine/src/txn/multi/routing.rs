@@ -3,11 +3,11 @@
 use super::progress::ReplyTarget;
 use super::{Outcome, Ran, Transaction};
 use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
-use crate::txn::lock_table::KeyLocks;
 use base::request::ReplyHandle;
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
@@ -56,10 +56,13 @@ impl<K: Kernel> Core<K> {
 }
 
 impl Transaction {
-    /// Whether it needs only the shard of `core` and conflicts with none of its `locks`. Otherwise it must be sent.
-    pub(super) fn is_local(&self, core: CoreId, placement: SlotMap, locks: &KeyLocks) -> bool {
+    /// Whether it needs only the shard of `core`, and must wait for neither a lock nor the disk. Otherwise it must be sent.
+    pub(super) fn is_local(&self, core: CoreId, placement: SlotMap, executor: &Executor) -> bool {
+        let locks = &executor.holds;
         let is_elsewhere = placement.core_count() > 1 && (self.cores(placement).iter().any(|other| *other != core) || self.empties_node());
-        !is_elsewhere && (locks.is_empty() || !locks.conflicts(&self.footprint()))
+        let must_wait =
+            || (!locks.is_empty() && locks.conflicts(&self.footprint())) || (executor.shard.spills() && self.awaits_disk(executor));
+        !is_elsewhere && !must_wait()
     }
 
     /// The participating cores, ascending; empty if no command has a key.

@@ -86,7 +86,7 @@ impl Undo {
         let Executor { shard, journal, effects, metrics, notices, .. } = executor;
         self.savepoint.roll_back(shard, now);
         notices.take();
-        let is_gone = |(db, key): &&DbKey| shard.peek(*db, &shard.key(key), now).is_none();
+        let is_gone = |(db, key): &&DbKey| shard.peek_metadata(*db, &shard.key(key), now).is_none();
         transcript.evicted().iter().filter(is_gone).for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
         removed.iter().filter(is_gone).for_each(|(db, key)| effects.record_removal(*db, key));
         for (Counted { command, added, error }, times) in self.counted {

@@ -203,6 +203,13 @@ impl SplitPlan {
         self.on(core).flat_map(move |(sub, command)| self.keys[sub.keys.clone()].iter().map(move |key| self.key_bytes(command, key)))
     }
 
+    /// The number, arguments and database of each subcommand of `core`.
+    pub(crate) fn commands_on(&self, core: CoreId) -> impl Iterator<Item = (u16, Args<'_>, Db)> {
+        self.on(core).map(|(sub, command)| {
+            (command.number, Args::new(&self.bytes[command.bytes.clone()], &self.spans[sub.spans.clone()]), command.db)
+        })
+    }
+
     /// Where to find the keys that `core` owns, by subcommand.
     #[inline]
     pub(crate) fn hashed_keys_on(&self, core: CoreId) -> impl Iterator<Item = &[HashedKey]> {

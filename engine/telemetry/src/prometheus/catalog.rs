@@ -65,6 +65,20 @@ metrics! {
     MEMORY_EVICTS: Gauge "corewheel_memory_evicts" [] "1 if an eviction policy is enabled.";
     MEMORY_FULL: Gauge "corewheel_memory_full" [] "1 if maxmemory is reached and no key can be evicted.";
     MEMORY_FULL_NAMESPACES: Gauge "corewheel_memory_full_namespaces" [] "Namespaces at their memory quota with no key to evict.";
+    SPILL_CAPACITY_BYTES: Gauge "corewheel_spill_capacity_bytes" [] "What cold data may take of disk-limit. Absent without that setting.";
+    SPILL_LIVE_BYTES: Gauge "corewheel_spill_live_bytes" [] "Cold data on disk.";
+    SPILL_FILE_BYTES: Gauge "corewheel_spill_file_bytes" [] "Size of the spill files, including space that compaction has yet to free.";
+    SPILL_MEMORY_BYTES: Gauge "corewheel_spill_memory_bytes" [] "Memory for the spill logs' address tables and buffers.";
+    SPILL_ENTRIES: Gauge "corewheel_spill_entries" [] "Cold values and store leaves.";
+    SPILL_FAILING: Gauge "corewheel_spill_failing" [] "1 if a spill file could not be created or written, until a retry succeeds.";
+    SPILL_READ_SECONDS: Histogram "corewheel_spill_read_seconds" [] "Duration of asynchronous reads of cold data.";
+    SPILL_BLOCKING_READS_TOTAL: Counter "corewheel_spill_blocking_reads_total" [] "Reads of cold data that stopped their core.";
+    SPILL_PROMOTIONS_TOTAL: Counter "corewheel_spill_promotions_total" [] "Cold values that returned to memory.";
+    SPILL_SPILLED_BYTES_TOTAL: Counter "corewheel_spill_spilled_bytes_total" [] "Data that moved from memory to disk.";
+    SPILL_WRITTEN_BYTES_TOTAL: Counter "corewheel_spill_written_bytes_total" []
+        "Bytes written to spill files. Divided by the spilled bytes, this is the write amplification.";
+    SPILL_WRITE_STALLS_TOTAL: Counter "corewheel_spill_write_stalls_total" [] "Times that a core made writes wait for spilling.";
+    SPILL_WRITE_ERRORS_TOTAL: Counter "corewheel_spill_write_errors_total" [] "Failures to create or write a spill file.";
     HISTORY_BYTES: Gauge "corewheel_history_bytes" [] "History of versioned keys and state machines that may be compacted to free memory.";
     HISTORY_MEMORY_COMPACTIONS_TOTAL: Counter "corewheel_history_memory_compactions_total" []
         "Compactions for lack of memory, counted at most ten times per second and store.";

@@ -13,6 +13,7 @@ import { badge, card, facts, muted, picker, placeholder, table } from "../lib/wi
  *   & Record<"hit_rate" | "p50_ns" | "p99_ns" | "p999_ns", number | null>} Sample
  * @typedef {{version: string, uptime_s: number, keys: number, io: string, durability: string, is_loading: boolean,
  *   clients: {connected: number}, memory: {max: number, policy: string},
+ *   spill?: {status: string} & Record<"live_bytes" | "capacity_bytes" | "read_p50_us" | "read_p99_us" | "write_amplification", number>,
  *   cores: Record<"core" | "utilisation" | "keys" | "memory" | "clients", number>[]}} Status
  * @typedef {{check: string, verdict: "good" | "advice" | "bad", measured: string, reason: string, fix: string}} Finding
  */
@@ -73,6 +74,7 @@ function dashboard({ status, samples, fullInS }) {
         Durability: status.durability,
         Eviction: policy,
         "I/O": status.io,
+        ...(status.spill && coldData(status.spill)),
       }),
     ),
     recent.length
@@ -118,6 +120,16 @@ function dashboard({ status, samples, fullInS }) {
         )
       : placeholder("Collecting metrics", "The first sample appears within ten seconds of startup."),
   ];
+}
+
+/** @param {NonNullable<Status["spill"]>} spill */
+function coldData(spill) {
+  const size = `${bytes(spill.live_bytes)} of ${bytes(spill.capacity_bytes)}`;
+  return {
+    "On disk": spill.status === "ok" ? size : badge(`${size}, ${spill.status}`, "warn"),
+    "Cold reads": `p50 ${latency(spill.read_p50_us * 1000)} · p99 ${latency(spill.read_p99_us * 1000)}`,
+    "Write amplification": spill.write_amplification.toFixed(2),
+  };
 }
 
 /** @param {Finding[]} all */

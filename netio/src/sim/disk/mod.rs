@@ -9,6 +9,7 @@
 //! - [`SimDisk::crash_at`] halts the disk at a chosen request, after which nothing completes.
 //! - [`DiskOptions`] sets the fault rates. A disk without faults gives exactly the guarantees of a real one.
 
+mod blocking;
 mod directory;
 mod fault;
 mod file;

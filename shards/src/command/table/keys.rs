@@ -35,6 +35,7 @@ const COMMANDS: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .says("key", "Serializes a value in the Redis format that RESTORE accepts."),
     Row::new("exists", -2, Shard(keys::exists))
+        .uses_value(|_| false)
         .about("1.0.0", "O(n) in the keys")
         .flags(FAST_READ)
         .keys(1, -1, 1, READ_METADATA)
@@ -49,6 +50,7 @@ const COMMANDS: &[Row] = &[
         .about("1.2.0", "O(1)")
         .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
     Row::new("expiretime", 2, Shard(expire::expiretime))
+        .uses_value(|_| false)
         .about("7.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
@@ -85,6 +87,7 @@ const COMMANDS: &[Row] = &[
         .says("key db", "Moves a key to another database."),
     Row::container("object", "2.2.3", OBJECT).says("", "Inspects a key's encoding and access statistics."),
     Row::new("persist", 2, Shard(expire::persist))
+        .uses_value(|_| false)
         .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .key(1, UPDATE)
@@ -100,11 +103,13 @@ const COMMANDS: &[Row] = &[
         .about("2.6.0", "O(1)")
         .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
     Row::new("pexpiretime", 2, Shard(expire::pexpiretime))
+        .uses_value(|_| false)
         .about("7.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
         .says("key", "Returns a key's expiry time, in Unix milliseconds."),
     Row::new("pttl", 2, Shard(expire::pttl))
+        .uses_value(|_| false)
         .about("2.6.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
@@ -178,6 +183,7 @@ const COMMANDS: &[Row] = &[
             "Sorts a list, set or sorted set and returns the result.",
         ),
     Row::new("touch", -2, Shard(keys::touch))
+        .uses_value(|_| false)
         .about("3.2.1", "O(n) in the keys")
         .flags(FAST_READ)
         .keys(1, -1, 1, READ_METADATA)
@@ -185,12 +191,14 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Updates the access time of keys and counts those that exist."),
     Row::new("ttl", 2, Shard(expire::ttl))
+        .uses_value(|_| false)
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ)
         .tips(NONDETERMINISTIC)
         .says("key", "Returns a key's remaining TTL, in seconds."),
     Row::new("type", 2, Shard(keys::r#type))
+        .uses_value(|_| false)
         .about("1.0.0", "O(1)")
         .flags(FAST_READ)
         .key(1, READ_METADATA)
@@ -228,6 +236,7 @@ const OBJECT: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .says("key", "Returns the encoding that Redis would use for the value."),
     Row::new("object|freq", 3, Shard(object::freq))
+        .uses_value(|_| false)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
@@ -235,12 +244,14 @@ const OBJECT: &[Row] = &[
         .says("key", "Returns a key's LFU counter, which grows logarithmically."),
     Row::help("object|help", "6.2.0"),
     Row::new("object|idletime", 3, Shard(object::idletime))
+        .uses_value(|_| false)
         .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
         .tips(NONDETERMINISTIC)
         .says("key", "Returns the seconds since a key was last accessed."),
     Row::new("object|refcount", 3, Shard(object::refcount))
+        .uses_value(|_| false)
         .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)
@@ -254,6 +265,7 @@ const fn expire_key(name: &'static str, arity: i16, handler: Handler) -> Row {
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, UPDATE)
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
+        .uses_value(|_| false)
 }
 
 /// Deletes all keys in its arguments.
@@ -265,6 +277,7 @@ const fn delete_keys(name: &'static str, arity: i16, handler: Handler) -> Row {
         .attributes(&[Attribute::OverwritesKeys])
         .writes(Form::Verbatim, Events::None)
         .ignores_old_value(|_| true)
+        .uses_value(|_| false)
 }
 
 fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {

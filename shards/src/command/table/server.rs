@@ -365,6 +365,7 @@ const MEMORY: &[Row] = &[
         .attributes(&[Attribute::Report])
         .says("", "Reports memory usage by component."),
     Row::new("memory|usage", -3, Shard(object::memory_usage))
+        .uses_value(|_| false)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, READ_METADATA)

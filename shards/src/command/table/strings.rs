@@ -104,6 +104,7 @@ const COMMANDS: &[Row] = &[
         .tips(&["request_policy:multi_shard"])
         .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
     Row::new("mset", -3, Shard(strings::mset))
+        .uses_value(|_| false)
         .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .keys(1, -1, 2, OVERWRITE)
@@ -114,6 +115,7 @@ const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("(key value)...", "Sets several strings atomically."),
     Row::new("msetex", -4, Shard(strings::msetex))
+        .uses_value(|_| false)
         .about("8.4.0", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .counted_pairs(1, OVERWRITE)
@@ -127,6 +129,7 @@ const COMMANDS: &[Row] = &[
             "Sets several strings with a shared TTL, with an optional condition on all keys.",
         ),
     Row::new("msetnx", -3, Shard(strings::msetnx))
+        .uses_value(|_| false)
         .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Insert])
@@ -136,6 +139,7 @@ const COMMANDS: &[Row] = &[
         .inputs(Inputs::None)
         .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
     Row::new("psetex", 4, Shard(strings::psetex))
+        .uses_value(|_| false)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, OVERWRITE)
@@ -149,6 +153,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Custom(set_events))
         .ignores_old_value(|args| !has_option(args, 3, &["xx", "keepttl", "ifeq"]))
         .requires_absence(|args| has_option(args, 3, &["nx"]))
+        .uses_value(|args| has_option(args, 3, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]))
         .key_access(set_access)
         .says(
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] \
@@ -156,6 +161,7 @@ const COMMANDS: &[Row] = &[
             "Sets a key to a string, with an optional condition and TTL.",
         ),
     Row::new("setex", 4, Shard(strings::setex))
+        .uses_value(|_| false)
         .about("2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, OVERWRITE)
@@ -163,6 +169,7 @@ const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("key seconds value", "Sets a string with a TTL in seconds."),
     Row::new("setnx", 3, Shard(strings::setnx))
+        .uses_value(|_| false)
         .about("1.0.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, &[KeyAccess::OW, KeyAccess::Insert])

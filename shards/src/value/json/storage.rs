@@ -135,6 +135,8 @@ impl Shard {
         });
         applied.unwrap_or_else(|| match edits {
             [edit] if edit.is_overwrite => {
+                let found = self.locate(db, key).expect("the plan was made for this key");
+                let handle = self.make_resident(db, key.partition(), found);
                 self.before_change(db, key);
                 edit.overwrite(&mut self.value_mut(handle)[1..]);
                 self.note_change_at(db, key, handle, Fate::Written, now);

@@ -64,7 +64,7 @@ impl<K: Kernel> Core<K> {
             return self.send_transaction(handle, sent);
         }
         let tracker = self.clients.read_tracker(self.id, id);
-        let is_local = self.runs_directly(id) && running.transaction.is_local(self.id, self.placement, &self.executor.holds);
+        let is_local = self.runs_directly(id) && running.transaction.is_local(self.id, self.placement, &self.executor);
         let ran = if is_local { Some(self.run_transaction(&running.transaction, tracker)) } else { None };
         let requests = &running.transaction.requests;
         let is_plain = running.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && running.transaction.watched.is_empty();

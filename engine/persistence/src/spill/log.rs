@@ -1,0 +1,276 @@
+//! The state of one spill log, and the operations that need no asynchronous I/O.
+//!
+//! An entry is readable from the moment it is appended: from its block in memory, until the block's write has succeeded.
+
+use super::reads::Reads;
+use super::segment::{Segment, SegmentFile, stored_bytes};
+use super::slots::{Location, Slots};
+use super::{SpillSpace, SpillStats};
+use base::fault_injection::{SpillBug, spill_bug};
+use shards::cold::{Reader, Spill, SpillId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Blocks that may wait to be written before appends are refused. Compaction may add one more.
+const BLOCKS_UNWRITTEN_MAX: u32 = 4;
+/// A segment ends early if an entry does not fit and less than this fraction of it is left. Otherwise the entry extends it.
+const TAIL_DIVISOR: u32 = 64;
+
+/// One core's spill log.
+pub struct SpillLog {
+    state: Mutex<State>,
+    /// The driver has something to do.
+    pub(super) has_work: AtomicBool,
+    space: Arc<SpillSpace>,
+    /// The memory for the prefetched values of each [`Reader`].
+    read_budget_bytes: usize,
+}
+
+pub(super) struct State {
+    pub(super) space: Arc<SpillSpace>,
+    pub(super) slots: Slots,
+    pub(super) segments: BTreeMap<u32, Segment>,
+    /// The segment that takes appends, and an empty one to follow it.
+    pub(super) active: Option<u32>,
+    pub(super) spare: Option<u32>,
+    /// An append was refused for lack of a segment.
+    pub(super) lacks_segment: bool,
+    /// A segment may have become empty or worth compacting.
+    pub(super) needs_review: bool,
+    /// Entries that are not known to be on disk. Only the last block can be open.
+    pub(super) blocks: VecDeque<Block>,
+    pub(super) reads: Reads,
+    pub(super) others_live_bytes: u64,
+    /// Its `live_bytes`, `file_bytes` and `is_failing` are also the log's state.
+    pub(super) stats: SpillStats,
+}
+
+/// The entries of one write.
+pub(super) struct Block {
+    pub(super) segment: u32,
+    pub(super) offset: u32,
+    pub(super) bytes: Vec<u8>,
+    pub(super) stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Open,
+    Closed,
+    Writing,
+}
+
+impl SpillLog {
+    /// An empty log, which creates its first file with its first entry.
+    pub fn new(space: Arc<SpillSpace>, read_budget_bytes: usize) -> SpillLog {
+        let state = State {
+            space: space.clone(),
+            slots: Slots::new(),
+            segments: BTreeMap::new(),
+            active: None,
+            spare: None,
+            lacks_segment: false,
+            needs_review: false,
+            blocks: VecDeque::new(),
+            reads: Reads::default(),
+            others_live_bytes: 0,
+            stats: SpillStats::default(),
+        };
+        SpillLog { state: Mutex::new(state), has_work: AtomicBool::new(false), space, read_budget_bytes }
+    }
+
+    pub fn stats(&self) -> SpillStats {
+        let state = self.lock();
+        SpillStats {
+            entries: state.slots.len() as u64,
+            memory_bytes: state.memory_bytes() as u64,
+            unerased_segments: state.segments.values().filter(|segment| segment.must_compact).count() as u64,
+            is_full: state.is_full(),
+            ..state.stats.clone()
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.lock().memory_bytes()
+    }
+
+    /// Has every deleted entry removed from the disk, by compacting the segments that hold any.
+    pub fn erase_deleted(&self) {
+        let mut state = self.lock_for_work();
+        if state.active.is_some_and(|active| state.segments[&active].has_deletions) {
+            state.end_segment();
+        }
+        state.segments.values_mut().for_each(|segment| segment.must_compact |= segment.has_deletions);
+        state.needs_review = true;
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_for_work(&self) -> MutexGuard<'_, State> {
+        let state = self.lock();
+        self.has_work.store(true, Relaxed);
+        state
+    }
+}
+
+impl Spill for SpillLog {
+    fn entry_bytes_max(&self) -> usize {
+        self.space.entry_bytes_max as usize
+    }
+
+    fn append(&self, bytes: &[u8]) -> Option<SpillId> {
+        assert!(bytes.len() <= self.entry_bytes_max());
+        let mut state = self.lock_for_work();
+
+        let id = state.slots.next_id().filter(|_| !self.space.is_in_reserve() && !state.stats.is_failing && !state.is_full())?;
+        let location = state.write(id, bytes, BLOCKS_UNWRITTEN_MAX)?;
+        state.stats.spilled_bytes += bytes.len() as u64;
+        Some(state.slots.insert(location))
+    }
+
+    fn entry_bytes(&self, id: SpillId) -> usize {
+        self.lock().location(id).len as usize
+    }
+
+    fn prefetch(&self, id: SpillId, reader: Reader) -> bool {
+        let mut state = self.lock_for_work();
+        state.reads.is_complete(id).unwrap_or_else(|| {
+            let location = state.location(id);
+            state.block_of(location).is_some() || !state.reads.request(id, location.len as usize, reader, self.read_budget_bytes)
+        })
+    }
+
+    fn read(&self, id: SpillId) -> Vec<u8> {
+        let mut state = self.lock_for_work();
+        if let Some(value) = state.reads.take(id).or_else(|| state.read_unwritten(id)) {
+            return value;
+        }
+        state.stats.blocking_reads += 1;
+        let location = state.location(id);
+        let file = state.file_of(location);
+        drop(state);
+        file.read_blocking(id, location).unwrap_or_else(|why| panic!("{}", read_error(&why)))
+    }
+
+    fn release(&self, id: SpillId) {
+        let mut state = self.lock_for_work();
+        if !spill_bug(SpillBug::ReadOutlivesEntry) {
+            state.reads.take(id);
+        }
+        let location = state.slots.remove(id);
+        state.forget(location);
+    }
+}
+
+/// The message with which a failed read stops the server.
+pub(super) fn read_error(why: &str) -> String {
+    format!("cannot read cold data: {why}; check the disk, then restart the server, which loads the data from its snapshot and WAL")
+}
+
+impl State {
+    pub(super) fn location(&self, id: SpillId) -> Location {
+        self.slots.get(id).expect("the entry has not been released")
+    }
+
+    pub(super) fn file_of(&self, location: Location) -> Arc<SegmentFile> {
+        self.segments[&location.segment].file.clone()
+    }
+
+    /// Whether live entries have all the space that they may take.
+    pub(super) fn is_full(&self) -> bool {
+        self.stats.live_bytes + self.others_live_bytes >= self.space.live_bytes_max() || self.slots.next_id().is_none()
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.slots.memory_bytes() + self.reads.memory_bytes() + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
+    }
+
+    fn block_of(&self, Location { segment, offset, .. }: Location) -> Option<&Block> {
+        self.blocks
+            .iter()
+            .find(|block| block.segment == segment && (block.offset..block.offset + block.bytes.len() as u32).contains(&offset))
+    }
+
+    /// An entry's value, if its block is still in memory.
+    pub(super) fn read_unwritten(&self, id: SpillId) -> Option<Vec<u8>> {
+        let location = self.location(id);
+        let block = self.block_of(location)?;
+        Some(self.segments[&location.segment].file.decode(id, location, &block.bytes, block.offset).expect("the block never left memory"))
+    }
+
+    /// Moves a live entry to the active segment. Returns `false` if that must wait.
+    pub(super) fn relocate(&mut self, id: SpillId, value: &[u8]) -> bool {
+        let Some(location) = self.write(id, value, BLOCKS_UNWRITTEN_MAX + 1) else { return false };
+        let old = self.slots.replace(id, location);
+        self.forget(old);
+        true
+    }
+
+    /// Adds an entry to the open block, unless `blocks_max` are unwritten or there is no space.
+    fn write(&mut self, id: SpillId, value: &[u8], blocks_max: u32) -> Option<Location> {
+        let (len, SpillSpace { segment_bytes, block_bytes, .. }) = (value.len() as u32, &*self.space);
+        let (stored, segment_bytes, block_bytes) = (stored_bytes(len), *segment_bytes, *block_bytes);
+        if self.blocks.iter().map(|block| block.bytes.len()).sum::<usize>() >= (blocks_max * block_bytes) as usize {
+            return None;
+        }
+        let is_over = |end: u32| end + stored > segment_bytes && end + segment_bytes / TAIL_DIVISOR >= segment_bytes;
+        if self.active.is_some_and(|active| is_over(self.segments[&active].end)) {
+            self.end_segment();
+        }
+        self.active = self.active.or_else(|| self.spare.take());
+        self.lacks_segment = self.active.is_none();
+        let number = self.active?;
+        let segment = self.segments.get_mut(&number).expect("the active segment exists");
+        let growth = (segment.end + stored).next_multiple_of(segment.file.align_bytes).saturating_sub(segment.file_bytes);
+        if growth > 0 && !self.space.take(growth) {
+            return None;
+        }
+        let location = Location { segment: number, offset: segment.end, len };
+        if self.blocks.back().is_none_or(|block| block.stage != Stage::Open) {
+            self.blocks.push_back(Block { segment: number, offset: segment.end, bytes: Vec::new(), stage: Stage::Open });
+        }
+        let block = self.blocks.back_mut().expect("a block is open");
+        segment.file.encode(id, location.offset, value, &mut block.bytes);
+        (segment.file_bytes, segment.end, segment.live_bytes) =
+            (segment.file_bytes + growth, segment.end + stored, segment.live_bytes + stored);
+        self.stats.file_bytes += u64::from(growth);
+        self.stats.live_bytes += u64::from(stored);
+        // If the next entry is as long, the block then needs no more than its nominal size.
+        if block.bytes.len() + stored as usize > block_bytes as usize {
+            self.close_block();
+        }
+        Some(location)
+    }
+
+    /// Accounts for an entry that is no longer at `location`.
+    fn forget(&mut self, location: Location) {
+        let (segment, stored) = (self.segments.get_mut(&location.segment).expect("it holds a live entry"), stored_bytes(location.len));
+        (segment.live_bytes, segment.has_deletions) = (segment.live_bytes - stored, true);
+        self.stats.live_bytes -= u64::from(stored);
+        self.needs_review |= segment.live_bytes == 0;
+    }
+
+    /// Pads the open block, if there is one, so that it can be written.
+    pub(super) fn close_block(&mut self) {
+        let Some(block) = self.blocks.back_mut().filter(|block| block.stage == Stage::Open) else { return };
+        let segment = self.segments.get_mut(&block.segment).expect("a segment outlives its blocks");
+        segment.end = segment.end.next_multiple_of(segment.file.align_bytes);
+        block.bytes.resize((segment.end - block.offset) as usize, 0);
+        block.stage = Stage::Closed;
+        if let [.., before, last] = segment.boundaries[..]
+            && last - before < self.space.block_bytes / 2
+        {
+            segment.boundaries.pop();
+        }
+        segment.boundaries.push(segment.end);
+    }
+
+    pub(super) fn end_segment(&mut self) {
+        self.close_block();
+        self.active = None;
+    }
+}

@@ -1,0 +1,116 @@
+//! Prefetched entries, from the request to read one until its value is taken.
+
+use shards::cold::{Reader, SpillId};
+use std::collections::{BTreeMap, VecDeque};
+
+/// What a read takes of its budget at least, which bounds their number.
+const CHARGE_BYTES_MIN: usize = 512;
+/// Periodic ticks after which a value that nobody has asked for again is dropped.
+const IDLE_TICKS_MAX: u8 = 10;
+
+/// Names one read. An ID alone does not, because it may be released and reused while the read is in flight.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct ReadId {
+    pub(super) entry: SpillId,
+    serial: u64,
+}
+
+struct Read {
+    serial: u64,
+    reader: Reader,
+    charge_bytes: usize,
+    idle_ticks: u8,
+    /// `None` until the read has completed.
+    value: Option<Vec<u8>>,
+}
+
+#[derive(Default)]
+pub(super) struct Reads {
+    reads: BTreeMap<SpillId, Read>,
+    /// Not yet submitted. Some may have been cancelled.
+    queue: VecDeque<ReadId>,
+    /// By [`Reader`].
+    charged_bytes: [usize; 2],
+    incomplete: usize,
+    serial: u64,
+    /// A read has completed or was cancelled, so those who wait should ask again.
+    pub(super) has_news: bool,
+}
+
+impl Reads {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.charged_bytes.iter().sum()
+    }
+
+    /// Whether an entry's value is here, or `None` if it has not been requested.
+    pub(super) fn is_complete(&mut self, entry: SpillId) -> Option<bool> {
+        let read = self.reads.get_mut(&entry)?;
+        read.idle_ticks = 0;
+        Some(read.value.is_some())
+    }
+
+    /// Queues a read if the reader's budget allows it. Returns whether any read is incomplete, so that there will be news.
+    pub(super) fn request(&mut self, entry: SpillId, len: usize, reader: Reader, budget_bytes: usize) -> bool {
+        let (charged, charge_bytes) = (&mut self.charged_bytes[reader as usize], len.max(CHARGE_BYTES_MIN));
+        if *charged == 0 || *charged + charge_bytes <= budget_bytes {
+            *charged += charge_bytes;
+            (self.serial, self.incomplete) = (self.serial + 1, self.incomplete + 1);
+            self.reads.insert(entry, Read { serial: self.serial, reader, charge_bytes, idle_ticks: 0, value: None });
+            self.queue.push_back(ReadId { entry, serial: self.serial });
+        }
+        self.incomplete > 0
+    }
+
+    /// The next read to submit.
+    pub(super) fn next_queued(&mut self) -> Option<ReadId> {
+        while let Some(id) = self.queue.pop_front() {
+            if self.is_wanted(id) {
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    /// Whether the read has not been cancelled.
+    pub(super) fn is_wanted(&self, id: ReadId) -> bool {
+        self.reads.get(&id.entry).is_some_and(|read| read.serial == id.serial)
+    }
+
+    /// Stores the result of a read that [is wanted](Reads::is_wanted).
+    pub(super) fn complete(&mut self, id: ReadId, value: Vec<u8>) {
+        self.reads.get_mut(&id.entry).expect("the read is wanted").value = Some(value);
+        (self.incomplete, self.has_news) = (self.incomplete - 1, true);
+    }
+
+    /// Takes an entry's value if it is here, and otherwise cancels its read.
+    pub(super) fn take(&mut self, entry: SpillId) -> Option<Vec<u8>> {
+        let read = self.reads.remove(&entry)?;
+        self.charged_bytes[read.reader as usize] -= read.charge_bytes;
+        if read.value.is_none() {
+            (self.incomplete, self.has_news) = (self.incomplete - 1, true);
+        }
+        read.value
+    }
+
+    /// Drops the values that were read for requests. Call it when no request waits.
+    pub(super) fn drop_unclaimed(&mut self) {
+        if self.charged_bytes[Reader::Request as usize] > 0 {
+            self.drop_values(|read| read.reader == Reader::Request);
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.drop_values(|read| {
+            read.idle_ticks += 1;
+            read.idle_ticks > IDLE_TICKS_MAX
+        });
+    }
+
+    fn drop_values(&mut self, mut is_unused: impl FnMut(&mut Read) -> bool) {
+        self.reads.retain(|_, read| {
+            let is_dropped = read.value.is_some() && is_unused(read);
+            self.charged_bytes[read.reader as usize] -= if is_dropped { read.charge_bytes } else { 0 };
+            !is_dropped
+        });
+    }
+}

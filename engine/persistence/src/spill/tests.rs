@@ -1,0 +1,1 @@
+//! Tests of the spill log on a simulated disk.

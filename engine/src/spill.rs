@@ -1,0 +1,298 @@
+//! Decides when each core moves data to its [spill log](persistence::spill), so that the server stays within `maxmemory`.
+//!
+//! Spilling starts a little below the limit, between requests. At the limit, work that adds data waits for it. Only when no core can
+//! spill do eviction and `OOM` apply. Followers and replicas, which never evict, spill by the same rules.
+
+use base::fault_injection::{SpillBug, spill_bug};
+use base::slot_map::CoreId;
+use config::settings::Settings;
+use config::settings::extended::{DISK_LIMIT, DISK_SPILL_ALL};
+use netio::{Kernel, MonotonicNs, Now};
+use persistence::data_dir::DataDir;
+use persistence::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats};
+use persistence::task::Outcome;
+use shards::Shard;
+use shards::cold::{SpillOptions, SpillPlan, SpillStep};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
+
+/// Spilling keeps this fraction of the limit free, so that a burst of writes need not wait.
+const MARGIN_DIVISOR: usize = 32;
+/// The memory freed per event-loop iteration, which takes about 1 µs per KiB: within the margin, and above the limit.
+const STEP_BYTES: usize = 32 << 10;
+const STEP_BYTES_URGENT: usize = 512 << 10;
+/// Prefetched values may take this fraction of the limit, within these bounds per core.
+const READ_BUDGET_DIVISOR: u64 = 64;
+const READ_BUDGET_BYTES_MIN: u64 = 1 << 20;
+const READ_BUDGET_BYTES_MAX: u64 = 32 << 20;
+/// The polling interval while progress depends on another core.
+const POLL_NS: u64 = 1_000_000;
+/// The interval at which an exhausted shard looks for new values to spill.
+const EXHAUSTED_POLL_NS: u64 = 10_000_000;
+
+/// What all cores share. Empty without `disk-limit`.
+#[derive(Default)]
+pub(crate) struct SharedSpill(OnceLock<Arc<Shared>>);
+
+struct Shared {
+    space: Arc<SpillSpace>,
+    accounts: Box<[Account]>,
+}
+
+/// One core's published state. The values are hints, with relaxed ordering.
+#[repr(align(128))]
+struct Account {
+    log: Arc<SpillLog>,
+    used_bytes: AtomicUsize,
+    can_spill: AtomicBool,
+    promotions: AtomicU64,
+    write_stalls: AtomicU64,
+}
+
+/// The server's figures for `INFO` and the metrics.
+#[derive(Default)]
+pub(crate) struct SpillReport {
+    pub(crate) logs: SpillStats,
+    pub(crate) limit_bytes: u64,
+    pub(crate) live_bytes_max: u64,
+    pub(crate) promotions: u64,
+    /// How often a core has made writes wait for spilling.
+    pub(crate) write_stalls: u64,
+}
+
+/// One core's part.
+pub(crate) struct Spiller {
+    core: usize,
+    shared: Arc<Shared>,
+    driver: SpillDriver,
+    spills_all: bool,
+    /// With `spills_all`, the shard's counters at the last poll, and the laps until everything is spilled.
+    activity: u64,
+    laps_left: u8,
+    /// The shard's usage at the last plan.
+    planned_bytes: usize,
+    /// Some request waits for memory.
+    has_stalled_writes: bool,
+    due: Option<MonotonicNs>,
+    /// When an exhausted shard next looks for values, and when other cores may next be woken.
+    search_next: MonotonicNs,
+    wake_next: MonotonicNs,
+}
+
+/// What the event loop lends to [`Spiller::poll`].
+pub(crate) struct Context<'a, K> {
+    pub(crate) kernel: &'a mut K,
+    /// `None` while it is transferred.
+    pub(crate) shard: Option<&'a mut Shard>,
+    pub(crate) limit_bytes: usize,
+    /// This core's memory outside the shard.
+    pub(crate) overhead_bytes: usize,
+    /// Whether any work holds or awaits a key lock.
+    pub(crate) has_waiters: bool,
+    pub(crate) now: Now,
+}
+
+/// What the event loop must do after [`Spiller::poll`].
+#[derive(Default)]
+pub(crate) struct Actions {
+    pub(crate) retries_waiters: bool,
+    pub(crate) wakes_other_cores: bool,
+}
+
+impl SharedSpill {
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    pub(crate) fn report(&self) -> Option<SpillReport> {
+        let shared = self.0.get()?;
+        let mut report =
+            SpillReport { limit_bytes: shared.space.limit_bytes, live_bytes_max: shared.space.live_bytes_max(), ..SpillReport::default() };
+        for account in &shared.accounts {
+            report.logs.merge(&account.log.stats());
+            report.promotions += account.promotions.load(Relaxed);
+            report.write_stalls += account.write_stalls.load(Relaxed);
+        }
+        Some(report)
+    }
+}
+
+impl Spiller {
+    /// Gives `shard` a spill log, if the settings ask for one.
+    pub(crate) fn attach(
+        core: CoreId,
+        core_count: u16,
+        settings: &Settings,
+        shared: &SharedSpill,
+        shard: &mut Shard,
+    ) -> Option<Box<Spiller>> {
+        let (limit_bytes, spills_all) = (DISK_LIMIT.get(settings), DISK_SPILL_ALL.text(settings) == "yes");
+        let folder = DataDir::new(settings.dir.as_ref().filter(|_| limit_bytes > 0)?).spill();
+        let budget_bytes = settings.memory_bytes_max / READ_BUDGET_DIVISOR / u64::from(core_count);
+        let budget_bytes = budget_bytes.clamp(READ_BUDGET_BYTES_MIN, READ_BUDGET_BYTES_MAX) as usize;
+        let shared = shared.0.get_or_init(|| {
+            let space = Arc::new(SpillSpace::new(limit_bytes, core_count));
+            let account = |_| Account {
+                log: Arc::new(SpillLog::new(space.clone(), budget_bytes)),
+                used_bytes: AtomicUsize::new(0),
+                can_spill: AtomicBool::new(true),
+                promotions: AtomicU64::new(0),
+                write_stalls: AtomicU64::new(0),
+            };
+            Arc::new(Shared { accounts: (0..core_count).map(account).collect(), space })
+        });
+        let log = shared.accounts[usize::from(core.0)].log.clone();
+        shard.attach_spill(log.clone(), SpillOptions { spills_all, copies_bytes_max: budget_bytes });
+        Some(Box::new(Spiller {
+            core: core.0.into(),
+            shared: shared.clone(),
+            driver: SpillDriver::new(log, core, folder, spills_all),
+            spills_all,
+            activity: 0,
+            laps_left: 0,
+            planned_bytes: usize::MAX,
+            has_stalled_writes: false,
+            due: None,
+            search_next: MonotonicNs(0),
+            wake_next: MonotonicNs(0),
+        }))
+    }
+
+    pub(crate) fn log(&self) -> &SpillLog {
+        self.driver.log()
+    }
+
+    /// Whether a quiet iteration needs [`Spiller::poll`].
+    #[inline]
+    pub(crate) fn has_work(&self, shard: &Shard) -> bool {
+        self.driver.has_work() || shard.used_bytes() != self.planned_bytes || self.spills_all
+    }
+
+    /// When [`Spiller::poll`] must run at the latest, apart from the periodic tick.
+    pub(crate) fn due(&self) -> Option<MonotonicNs> {
+        if self.driver.has_work() { Some(MonotonicNs(0)) } else { self.due }
+    }
+
+    /// Call when a request starts to wait for the disk.
+    pub(crate) fn note_waiter(&mut self, shard: &Shard) {
+        if shard.is_spill_behind() && !std::mem::replace(&mut self.has_stalled_writes, true) {
+            self.account().write_stalls.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Takes the completion of a file request. Returns whether waiting requests should be tried again.
+    pub(crate) fn take_file(&mut self, kernel: &mut impl Kernel, token: u64, outcome: Outcome) -> bool {
+        self.driver.take_file(kernel, token, outcome)
+    }
+
+    /// Call on the periodic tick.
+    pub(crate) fn tick(&mut self) {
+        self.driver.tick();
+    }
+
+    /// Call when another core is short of memory.
+    pub(crate) fn relieve(&mut self) {
+        self.driver.review();
+    }
+
+    /// Spills if memory is short, and starts the log's I/O.
+    ///
+    /// # Errors
+    /// If a read has failed. The server must stop.
+    pub(crate) fn poll<K: Kernel>(&mut self, mut cx: Context<'_, K>) -> Result<Actions, String> {
+        let mut actions = Actions::default();
+        let mut shard = cx.shard.take();
+        self.due = None;
+        if let Some(shard) = &mut shard {
+            shard.drop_cold_copies();
+            actions.wakes_other_cores = self.free_memory(shard, &cx) && cx.now.monotonic >= self.wake_next;
+            if actions.wakes_other_cores {
+                self.wake_next = MonotonicNs(cx.now.monotonic.0 + POLL_NS);
+            }
+        }
+        if self.driver.has_work() {
+            actions.retries_waiters = self.driver.poll(cx.kernel, cx.has_waiters)?;
+        }
+        if let Some(shard) = shard {
+            self.plan(shard, &cx);
+            if shard.is_spill_behind() {
+                self.poll_by(cx.now.monotonic.0 + POLL_NS);
+            } else {
+                actions.retries_waiters |= std::mem::take(&mut self.has_stalled_writes);
+            }
+        }
+        Ok(actions)
+    }
+
+    /// Does one step of spilling if it is this core's turn. Returns whether other cores should help.
+    fn free_memory<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) -> bool {
+        let (now, (own_bytes, total_bytes)) = (cx.now.monotonic.0, self.publish_usage(shard, cx));
+        if self.spills_all {
+            self.spill_all(shard, cx.now);
+        }
+        if total_bytes <= cx.limit_bytes - cx.limit_bytes / MARGIN_DIVISOR {
+            shard.pause_spilling();
+            return false;
+        }
+        // The largest shards spill first, so that one busy core does not lose its hot values to an idle one.
+        let able = self.shared.accounts.iter().filter(|account| account.can_spill.load(Relaxed));
+        let largest_bytes = able.map(|account| account.used_bytes.load(Relaxed)).max().unwrap_or(0);
+        let (is_urgent, is_turn) = (total_bytes > cx.limit_bytes, own_bytes >= largest_bytes - largest_bytes / 8);
+        let is_resting = shard.is_spill_exhausted() && cx.now.monotonic < self.search_next;
+        if is_turn && !is_resting && self.driver.has_capacity() {
+            self.search_next = MonotonicNs(now + EXHAUSTED_POLL_NS);
+            match shard.spill(if is_urgent { STEP_BYTES_URGENT } else { STEP_BYTES }, cx.now.wall.0) {
+                SpillStep::Refused => self.poll_by(now + POLL_NS),
+                _ if shard.is_spill_exhausted() => {}
+                _ => self.poll_by(now),
+            }
+        }
+        largest_bytes > 0 && (is_urgent || !is_turn)
+    }
+
+    fn spill_all(&mut self, shard: &mut Shard, now: Now) {
+        let activity = shard.changes() + shard.promotions();
+        if std::mem::replace(&mut self.activity, activity) != activity {
+            // The hand may be in the middle of a lap.
+            self.laps_left = 2;
+        }
+        while self.laps_left > 0 && self.driver.has_capacity() {
+            match shard.spill(usize::MAX, now.wall.0) {
+                SpillStep::LapOver => self.laps_left -= 1,
+                SpillStep::More => return self.poll_by(now.monotonic.0),
+                SpillStep::Refused => return self.poll_by(now.monotonic.0 + POLL_NS),
+            }
+        }
+    }
+
+    /// Tells the shard how far it may grow until the next poll.
+    fn plan<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) {
+        let (account, accounts) = (self.account(), &self.shared.accounts);
+        account.can_spill.store(self.driver.has_capacity() && !shard.is_spill_exhausted(), Relaxed);
+        account.promotions.store(shard.promotions(), Relaxed);
+        let has_relief = accounts.iter().any(|account| account.can_spill.load(Relaxed));
+        let (_, total_bytes) = self.publish_usage(shard, cx);
+        let share_of = |limit: usize| limit.checked_sub(total_bytes).map_or(0, |free| shard.used_bytes() + free / accounts.len());
+        let waits = has_relief && !spill_bug(SpillBug::WritesOutrunSpilling);
+        let wait_above_bytes = if waits { share_of(cx.limit_bytes) } else { usize::MAX };
+        let promote_below_bytes = if self.spills_all { 0 } else { share_of(cx.limit_bytes - cx.limit_bytes / MARGIN_DIVISOR * 2) };
+        shard.set_spill_plan(SpillPlan { has_relief, wait_above_bytes, promote_below_bytes });
+        self.planned_bytes = shard.used_bytes();
+    }
+
+    /// Returns this core's usage and the server's.
+    fn publish_usage<K>(&self, shard: &Shard, cx: &Context<'_, K>) -> (usize, usize) {
+        let own_bytes = shard.used_bytes() + cx.overhead_bytes;
+        self.account().used_bytes.store(own_bytes, Relaxed);
+        (own_bytes, self.shared.accounts.iter().map(|account| account.used_bytes.load(Relaxed)).sum())
+    }
+
+    fn poll_by(&mut self, at_ns: u64) {
+        self.due = Some(self.due.map_or(MonotonicNs(at_ns), |due| due.min(MonotonicNs(at_ns))));
+    }
+
+    fn account(&self) -> &Account {
+        &self.shared.accounts[self.core]
+    }
+}
