@@ -37,7 +37,7 @@ jobs:
           - name: simulator
             sections: simulator fuzz linearizability
           - name: raft-simulator
-            sections: raft_simulator
+            sections: raft_simulator spill
           - name: faults
             sections: release instructions e2e durable replica_faults resharding upgrade
           - name: redis

@@ -223,6 +223,8 @@ GRAMMARS = {"strings": grammar, "collections": grammar_collections, "streams": g
 class Pair:
     """A connection to each server, opened again when one was closed."""
 
+    depth = sys.maxsize
+
     def __init__(self, reference, ours, protocol):
         self.servers = (reference, ours)
         self.protocol = protocol
@@ -240,7 +242,8 @@ class Pair:
     def first_difference(self, commands):
         """Index of the first command answered differently, with both replies; None where all are the same."""
         try:
-            replies = [client.pipeline_raw(commands) for client in self.clients]
+            batches = [commands[start:start + self.depth] for start in range(0, len(commands), self.depth)]
+            replies = [[reply for batch in batches for reply in client.pipeline_raw(batch)] for client in self.clients]
         except (resp.Closed, OSError):
             replies = self.one_by_one(commands)
             self.connect()
@@ -310,13 +313,17 @@ def main():
     parser.add_argument("--without", nargs="*", default=[], help="leave these commands out, while they are being built")
     parser.add_argument("--resp2", action="store_true", help="RESP2 only")
     parser.add_argument("--grammar", default="strings", choices=sorted(GRAMMARS))
+    parser.add_argument("--cold", action="store_true", help="have the server under test keep every value on disk")
     parser.add_argument("--io", default=None, choices=["uring", "epoll"])
     options = parser.parse_args()
 
     without = {name.upper().encode() for name in options.without}
     differences = collections.OrderedDict()
     commands_run = 0
-    with Server(options.reference) as reference, Server(options.server, cores=options.cores, io=options.io) as ours:
+    ours = Server(options.server, cores=options.cores, io=options.io)
+    if options.cold:
+        ours.words += ["--dir", f"{ours.folder.name}/data", "--durability", "none", "--disk-limit", "4gb", "--disk-spill-all", "yes"]
+    with Server(options.reference) as reference, ours:
         for server in (reference, ours):
             with server.client() as client:
                 for command in getattr(GRAMMARS[options.grammar], "PREPARE", []):
@@ -328,6 +335,9 @@ def main():
             commands = [command for command in commands if command[0].upper() not in without]
             protocol = 2 if options.resp2 else 2 + seed % 2
             pair = pairs[protocol]
+            if options.cold:
+                # Values move to disk only between pipelines.
+                pair.depth = 1 + seed % 3
             try:
                 difference = pair.first_difference(commands)
             except OSError:
@@ -345,6 +355,9 @@ def main():
                     print(f"stopping after {REPORTS_MAX} kinds of differences")
                     break
             differences[signature][-1] += 1
+        if options.cold and not differences:
+            with ours.client() as client:
+                assert int(resp.info(client, "spill")["spill_reads"]) > 0, "no value was read from the disk"
 
     for seed, protocol, script, command, theirs, mine, count in differences.values():
         print(f"\nseed {seed}, RESP{protocol}, {count} sequences:")

@@ -46,6 +46,9 @@ struct Account {
     log: Arc<SpillLog>,
     used_bytes: AtomicUsize,
     can_spill: AtomicBool,
+    /// Its shard is transferred. Nothing may wait for it to spill, because the transaction that has it may be waiting too.
+    is_away: AtomicBool,
+    is_erasing: AtomicBool,
     promotions: AtomicU64,
     write_stalls: AtomicU64,
 }
@@ -72,6 +75,10 @@ pub(crate) struct Spiller {
     laps_left: u8,
     /// The shard's usage at the last plan.
     planned_bytes: usize,
+    /// At the last plan, spilling could free no more memory.
+    was_exhausted: bool,
+    /// An erasure waits for the entries of its data to be released.
+    is_erasing: bool,
     /// Some request waits for memory.
     has_stalled_writes: bool,
     due: Option<MonotonicNs>,
@@ -98,6 +105,19 @@ pub(crate) struct Context<'a, K> {
 pub(crate) struct Actions {
     pub(crate) retries_waiters: bool,
     pub(crate) wakes_other_cores: bool,
+    /// [`Context::overhead_bytes`] must be up to date for the next poll.
+    pub(crate) measures_overhead: bool,
+}
+
+impl Shared {
+    /// The cores that can spill now.
+    fn spillers(&self) -> impl Iterator<Item = &Account> {
+        self.accounts.iter().filter(|account| account.can_spill.load(Relaxed) && !account.is_away.load(Relaxed))
+    }
+
+    fn has_relief(&self) -> bool {
+        self.accounts.iter().any(|account| account.can_spill.load(Relaxed))
+    }
 }
 
 impl SharedSpill {
@@ -105,12 +125,24 @@ impl SharedSpill {
         self.0.get().is_some()
     }
 
+    /// Whether any core can spill.
+    pub(crate) fn has_relief(&self) -> bool {
+        self.0.get().is_some_and(|shared| shared.has_relief())
+    }
+
+    /// Adds cold data and its limit to the memory in use and `maxmemory`.
+    pub(crate) fn add_to(&self, (used_bytes, bytes_max): (u64, u64)) -> (u64, u64) {
+        self.report().map_or((used_bytes, bytes_max), |report| (used_bytes + report.logs.live_bytes, bytes_max + report.live_bytes_max))
+    }
+
     pub(crate) fn report(&self) -> Option<SpillReport> {
         let shared = self.0.get()?;
         let mut report =
             SpillReport { limit_bytes: shared.space.limit_bytes, live_bytes_max: shared.space.live_bytes_max(), ..SpillReport::default() };
         for account in &shared.accounts {
+            let is_erasing = account.is_erasing.load(Relaxed);
             report.logs.merge(&account.log.stats());
+            report.logs.unerased_segments += u64::from(is_erasing);
             report.promotions += account.promotions.load(Relaxed);
             report.write_stalls += account.write_stalls.load(Relaxed);
         }
@@ -137,6 +169,8 @@ impl Spiller {
                 log: Arc::new(SpillLog::new(space.clone(), budget_bytes)),
                 used_bytes: AtomicUsize::new(0),
                 can_spill: AtomicBool::new(true),
+                is_away: AtomicBool::new(false),
+                is_erasing: AtomicBool::new(false),
                 promotions: AtomicU64::new(0),
                 write_stalls: AtomicU64::new(0),
             };
@@ -152,6 +186,8 @@ impl Spiller {
             activity: 0,
             laps_left: 0,
             planned_bytes: usize::MAX,
+            was_exhausted: false,
+            is_erasing: false,
             has_stalled_writes: false,
             due: None,
             search_next: MonotonicNs(0),
@@ -186,6 +222,12 @@ impl Spiller {
         self.driver.take_file(kernel, token, outcome)
     }
 
+    /// Has all data that is deleted by now removed from the disk.
+    pub(crate) fn erase_deleted(&mut self) {
+        self.set_erasing(true);
+        self.driver.review();
+    }
+
     /// Call on the periodic tick.
     pub(crate) fn tick(&mut self) {
         self.driver.tick();
@@ -204,8 +246,13 @@ impl Spiller {
         let mut actions = Actions::default();
         let mut shard = cx.shard.take();
         self.due = None;
+        self.account().is_away.store(shard.is_none(), Relaxed);
         if let Some(shard) = &mut shard {
             shard.drop_cold_copies();
+            if self.is_erasing && !shard.retains_deleted_entries() {
+                self.log().erase_deleted();
+                self.set_erasing(false);
+            }
             actions.wakes_other_cores = self.free_memory(shard, &cx) && cx.now.monotonic >= self.wake_next;
             if actions.wakes_other_cores {
                 self.wake_next = MonotonicNs(cx.now.monotonic.0 + POLL_NS);
@@ -215,7 +262,7 @@ impl Spiller {
             actions.retries_waiters = self.driver.poll(cx.kernel, cx.has_waiters)?;
         }
         if let Some(shard) = shard {
-            self.plan(shard, &cx);
+            actions.measures_overhead = self.plan(shard, &cx);
             if shard.is_spill_behind() {
                 self.poll_by(cx.now.monotonic.0 + POLL_NS);
             } else {
@@ -236,8 +283,7 @@ impl Spiller {
             return false;
         }
         // The largest shards spill first, so that one busy core does not lose its hot values to an idle one.
-        let able = self.shared.accounts.iter().filter(|account| account.can_spill.load(Relaxed));
-        let largest_bytes = able.map(|account| account.used_bytes.load(Relaxed)).max().unwrap_or(0);
+        let largest_bytes = self.shared.spillers().map(|account| account.used_bytes.load(Relaxed)).max().unwrap_or(0);
         let (is_urgent, is_turn) = (total_bytes > cx.limit_bytes, own_bytes >= largest_bytes - largest_bytes / 8);
         let is_resting = shard.is_spill_exhausted() && cx.now.monotonic < self.search_next;
         if is_turn && !is_resting && self.driver.has_capacity() {
@@ -252,33 +298,45 @@ impl Spiller {
     }
 
     fn spill_all(&mut self, shard: &mut Shard, now: Now) {
+        /// The hand may be in the middle of a lap.
+        const LAPS: u8 = 2;
         let activity = shard.changes() + shard.promotions();
         if std::mem::replace(&mut self.activity, activity) != activity {
-            // The hand may be in the middle of a lap.
-            self.laps_left = 2;
+            self.laps_left = LAPS;
         }
         while self.laps_left > 0 && self.driver.has_capacity() {
             match shard.spill(usize::MAX, now.wall.0) {
                 SpillStep::LapOver => self.laps_left -= 1,
                 SpillStep::More => return self.poll_by(now.monotonic.0),
-                SpillStep::Refused => return self.poll_by(now.monotonic.0 + POLL_NS),
+                SpillStep::Refused => {
+                    self.laps_left = LAPS;
+                    return self.poll_by(now.monotonic.0 + POLL_NS);
+                }
             }
         }
     }
 
-    /// Tells the shard how far it may grow until the next poll.
-    fn plan<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) {
-        let (account, accounts) = (self.account(), &self.shared.accounts);
-        account.can_spill.store(self.driver.has_capacity() && !shard.is_spill_exhausted(), Relaxed);
+    /// Sets how far the shard may grow until the next poll. Returns whether that poll needs a new measurement of the overhead.
+    fn plan<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) -> bool {
+        let is_exhausted = shard.is_spill_exhausted() && !self.driver.is_writing();
+        // The last measurement may have caught a peak, which must not cause evictions or OOM.
+        let must_measure = !std::mem::replace(&mut self.was_exhausted, is_exhausted) && is_exhausted;
+        if must_measure {
+            self.poll_by(cx.now.monotonic.0);
+        }
+        let (account, accounts, has_capacity) = (self.account(), &self.shared.accounts, self.driver.has_capacity());
+        account.can_spill.store(has_capacity && (!is_exhausted || must_measure), Relaxed);
+        let is_disk_full = !has_capacity && !is_exhausted && !self.driver.is_failing();
         account.promotions.store(shard.promotions(), Relaxed);
-        let has_relief = accounts.iter().any(|account| account.can_spill.load(Relaxed));
+        let has_relief = self.shared.has_relief();
         let (_, total_bytes) = self.publish_usage(shard, cx);
         let share_of = |limit: usize| limit.checked_sub(total_bytes).map_or(0, |free| shard.used_bytes() + free / accounts.len());
-        let waits = has_relief && !spill_bug(SpillBug::WritesOutrunSpilling);
+        let waits = self.shared.spillers().next().is_some() && !spill_bug(SpillBug::WritesOutrunSpilling);
         let wait_above_bytes = if waits { share_of(cx.limit_bytes) } else { usize::MAX };
         let promote_below_bytes = if self.spills_all { 0 } else { share_of(cx.limit_bytes - cx.limit_bytes / MARGIN_DIVISOR * 2) };
-        shard.set_spill_plan(SpillPlan { has_relief, wait_above_bytes, promote_below_bytes });
+        shard.set_spill_plan(SpillPlan { has_relief, is_disk_full, wait_above_bytes, promote_below_bytes });
         self.planned_bytes = shard.used_bytes();
+        must_measure
     }
 
     /// Returns this core's usage and the server's.
@@ -286,6 +344,11 @@ impl Spiller {
         let own_bytes = shard.used_bytes() + cx.overhead_bytes;
         self.account().used_bytes.store(own_bytes, Relaxed);
         (own_bytes, self.shared.accounts.iter().map(|account| account.used_bytes.load(Relaxed)).sum())
+    }
+
+    fn set_erasing(&mut self, is_erasing: bool) {
+        self.is_erasing = is_erasing;
+        self.account().is_erasing.store(is_erasing, Relaxed);
     }
 
     fn poll_by(&mut self, at_ns: u64) {

@@ -17,6 +17,7 @@ use crate::libraries::LIBRARIES;
 use crate::shard::Shard;
 use crate::slot::Slot;
 use crate::storage::record::Record;
+use crate::stores::StoreId;
 use crate::system::SYSTEM_DB;
 use crate::wal::{Body, Entry, LogError, PARTITION_ALL};
 use crate::wire::{Args, Proto, Reply, Span};
@@ -61,6 +62,9 @@ impl Shard {
     /// Starts to read the cold values that replaying an entry needs. Returns whether there is nothing to wait for.
     #[doc(hidden)]
     pub fn prefetch_entry(&self, entry: &Entry<'_>) -> bool {
+        if let Body::StoreChange { name, effects } = entry.body {
+            return !self.stores().has_spilled() || self.stores().prefetch_replay(&StoreId { db: entry.db.0, name: name.into() }, effects);
+        }
         let (Body::Command(words), true) = (entry.body, entry.db.0 < self.db_count()) else { return true };
         let mut spans = Vec::new();
         let args = words.spans(&mut spans);

@@ -630,10 +630,10 @@ impl Shard {
     /// A breakdown of this shard's memory.
     pub fn memory(&self) -> Memory {
         Memory {
-            records: self.heap.bytes_records() + self.stores().bytes(),
+            records: self.heap.bytes_records() + self.stores().resident_bytes(),
             dead: self.dead.bytes,
             buckets: self.heap.bytes_blocks(),
-            directories: self.heap.bytes_directories() - self.stores().bytes(),
+            directories: self.heap.bytes_directories() - self.stores().resident_bytes(),
             wheel: self.wheel.bytes_used(),
             resident: self.heap.bytes_resident() + self.wheel.bytes(),
         }

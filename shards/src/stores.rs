@@ -76,6 +76,11 @@ impl ServiceCommand {
         self.command.blocks && args.iter_from(1).any(|arg| arg.eq_ignore_ascii_case(b"block"))
     }
 
+    /// Starts to read the cold leaves that the request declares. Returns whether there is nothing to wait for.
+    pub(crate) fn prefetch(self, stores: &Stores, args: Args<'_>, db: Db) -> bool {
+        stores.prefetch(self.service, self.command, db.0, &args.iter_from(1).collect::<Vec<_>>())
+    }
+
     /// Whether it holds something while it is blocked, such as a place in a queue.
     #[doc(hidden)]
     pub fn needs_cancellation(self) -> bool {
@@ -156,11 +161,11 @@ impl Shard {
     /// Changes the stores, and updates the shard's change count and memory total.
     pub fn change_stores<T>(&mut self, change: impl FnOnce(&mut Stores) -> T) -> T {
         let stores = &mut self.store_host.stores;
-        let (version, bytes) = (stores.version(), stores.bytes());
+        let (version, bytes) = (stores.version(), stores.resident_bytes());
         let result = change(stores);
         self.changes += stores.version() - version;
         // Shares the counter for memory outside the heap, so that the memory check of a write gains no term.
-        self.heap.note_directory(bytes, stores.bytes());
+        self.heap.note_directory(bytes, stores.resident_bytes());
         result
     }
 

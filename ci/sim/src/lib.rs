@@ -4,6 +4,8 @@
 //! loops with [`World::ask`], [`World::run_until`] or [`World::pass`].
 
 #[doc(hidden)]
+pub mod cold;
+#[doc(hidden)]
 pub mod collections;
 pub mod crash;
 pub mod drift;
@@ -235,6 +237,7 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
     settings.port = main.port();
     settings.bind = vec![main.ip().to_string()];
     settings.cpus = (0..usize::from(cores)).collect();
+    cold::configure(&mut settings);
     let settings = Arc::new(settings);
     let now = net.now();
     let mut rng = Rng::new(seed);

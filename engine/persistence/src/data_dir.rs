@@ -134,6 +134,11 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
+/// The size of the files directly in `folder`. What cannot be read counts as empty.
+pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+    fs::read_dir(folder).into_iter().flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+}
+
 /// `path` with the suffix of an incomplete file.
 pub fn unfinished(path: &Path) -> PathBuf {
     with_suffix(path, UNFINISHED)

@@ -256,6 +256,12 @@ impl<K: Kernel> Core<K> {
         let mut cursor = Cursor { batch, request, previous: request.ticket, following, answers, commit_queue, remote, now: now.wall.0 };
         executor.noticed = None;
         let end = executor.run_streak((fused, cursor.job()), &mut cursor, out, true, (started_ns, || kernel.stamp_ns()));
+        let deliver_local_answers = |core: &mut Self| {
+            let mut answers = std::mem::take(&mut core.forwarding.local_answers);
+            let items = core.receive_responses(from, &mut answers);
+            answers.reset(items);
+            core.forwarding.local_answers = answers;
+        };
         if end.is_deferred {
             let (request, left) = (cursor.request, cursor.following.len());
             if remote.is_none() {
@@ -368,15 +374,6 @@ impl<K: Kernel> Core<K> {
             (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
         }
     }
-}
-
-/// Delivers the replies to requests that a core has queued for itself.
-#[inline]
-fn deliver_local_answers<K: Kernel>(core: &mut Core<K>) {
-    let mut answers = std::mem::take(&mut core.forwarding.local_answers);
-    let items = core.receive_responses(core.id, &mut answers);
-    answers.reset(items);
-    core.forwarding.local_answers = answers;
 }
 
 /// Empties a list in which only messages that own nothing are left, without a destructor call for each.

@@ -49,7 +49,7 @@ pub(super) struct Update {
     pub(super) libraries: Option<Pairs>,
 }
 
-/// The memory of a leader.
+/// The memory of a leader, plus its cold data and the space for that.
 #[derive(Default, Archive, Serialize, Deserialize)]
 pub(super) struct Usage {
     pub(super) used_bytes: u64,

@@ -71,6 +71,8 @@ struct Usage {
     histories: Vec<usize>,
     deferred_timers: usize,
     can_evict: bool,
+    /// Data can move to the disk, so history need not yield to it.
+    can_spill: bool,
 }
 
 impl MemoryPressure {
@@ -130,6 +132,7 @@ impl State {
             total.histories.extend(&usage.histories);
             total.deferred_timers += usage.deferred_timers;
             total.can_evict |= usage.can_evict;
+            total.can_spill |= usage.can_spill;
         }
         // A core may spend its part of one plan in two ticks, because the next plan may not have seen the first.
         let (parts, history_percent) = (2 * self.cores.len(), HISTORY_PERCENT_MAX.get(settings));
@@ -180,8 +183,8 @@ impl Usage {
     /// What all cores together may use under `limit`.
     fn allowance(&self, limit: usize, history_percent: usize) -> Allowance {
         let free_bytes = (limit - limit / MARGIN_DIVISOR).saturating_sub(self.charged_bytes);
-        let history_bytes =
-            free_bytes.saturating_sub(self.overdraft_bytes).max(limit / HISTORY_MIN_DIVISOR).min(limit * history_percent / 100);
+        let spare_bytes = if self.can_spill { limit } else { free_bytes.saturating_sub(self.overdraft_bytes) };
+        let history_bytes = spare_bytes.max(limit / HISTORY_MIN_DIVISOR).min(limit * history_percent / 100);
         let timer_bytes = (free_bytes + limit / OVERDRAFT_DIVISOR).saturating_sub(self.overdraft_bytes);
         Allowance::new(fair_share(history_bytes, self.histories.clone()), timer_bytes, free_bytes)
     }
@@ -221,7 +224,7 @@ fn measure(shard: &Shard, overhead_bytes: usize, settings: &Settings) -> BTreeMa
         }
     }
     let server = usage.entry(None).or_default();
-    (server.charged_bytes, server.can_evict) = (charged_bytes, shard.can_evict(None));
+    (server.charged_bytes, server.can_evict, server.can_spill) = (charged_bytes, shard.can_evict(None), shard.has_relief());
     usage
 }
 
@@ -244,5 +247,7 @@ mod tests {
         assert_eq!(allowance(0), Allowance::new(1600, 6200, 6000));
         assert_eq!(allowance(5500), Allowance::new(500, 700, 500));
         assert_eq!(allowance(6400), Allowance::new(100, 200, 0));
+        let spilling = Usage { charged_bytes: 6400, can_spill: true, ..Usage::default() };
+        assert_eq!(spilling.allowance(6400, 25), Allowance::new(1600, 200, 0));
     }
 }

@@ -9,7 +9,8 @@ use crate::exec::pipeline::Batch;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
-use crate::runtime::features::spill::poll_spill;
+use crate::runtime::features::memory::Reclaim;
+use crate::runtime::features::spill::SpillHost;
 use base::request::Arrival;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now, Wait};
@@ -134,8 +135,10 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
-        if self.spiller.is_some() {
-            poll_spill(self)?;
+        if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, mesh, now, .. } = self
+            && (SpillHost { kernel, executor, transfer, timers, memory, mesh, now: *now }).poll(spiller)?
+        {
+            self.share_memory();
         }
         if let Some(handle) =
             self.direct_reply.withdraw_if_awaited(&mut self.clients, &mut self.executor, self.timers.is_quiet(self.now.monotonic))
@@ -311,7 +314,7 @@ impl<K: Kernel> Core<K> {
             || self.clients.has_work()
             || self.replication.has_work(&self.executor.effects, &self.executor.journal)
             || self.has_index_work()
-            || self.executor.shard.has_ledger_work() && self.may_reclaim_memory()
+            || self.executor.shard.has_ledger_work() && self.may_reclaim_memory(Reclaim::Evict)
         {
             return Wait::Poll;
         }
@@ -351,7 +354,7 @@ impl<K: Kernel> Core<K> {
         let mut due = tick.min(self.commands.timeout_next()).min(self.blocked.due()).min(self.stores_due());
         due = due.min(self.executor.quotas.due().unwrap_or(due));
         due = due.min(self.spiller.as_ref().and_then(|spiller| spiller.due()).unwrap_or(due));
-        due = due.min(self.memory.defrag.due().filter(|_| self.may_reclaim_memory()).unwrap_or(due));
+        due = due.min(self.memory.defrag.due().filter(|_| self.may_reclaim_memory(Reclaim::Defragment)).unwrap_or(due));
         let mut until_ns = self.recovery.as_ref().map_or(u64::MAX, Recovery::wait_ns);
         if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
             until_ns = until_ns.min(THREAD_POLL_NS);

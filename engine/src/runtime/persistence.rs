@@ -194,7 +194,6 @@ impl<K: Kernel> Core<K> {
                     snapshotter.take_file(owner, number, outcome);
                 }
             }
-
             FileOwner::Log => {
                 if self.wal.on_file_done(&mut persistence_context!(self), number, outcome) {
                     self.release_committed();

@@ -8,7 +8,7 @@ use crate::txn::multi::{Transaction, is_script};
 use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
-use shards::command::{COMMANDS_BY_NUMBER, Spread, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::wire::Args;
 
 /// The keys that a command names.
@@ -26,8 +26,10 @@ impl Transaction {
     /// See [`Waiter::awaits_disk`]. The keys of other shards are not found in this one, so they need no filter.
     pub(crate) fn awaits_disk(&self, executor: &Executor) -> bool {
         let waiting = self.requests.iter().filter(|request| executor.awaits_disk(request.command, request.args(), request.db));
-        // A script may write, although its command does not say so.
-        waiting.count() > 0 || (self.has_script() && executor.shard.is_spill_behind())
+        // A script may write, although its command has no write flag.
+        let may_write =
+            |request: &Request| is_script(request) && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY);
+        waiting.count() > 0 || (executor.shard.is_spill_behind() && self.requests.iter().any(may_write))
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {

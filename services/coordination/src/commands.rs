@@ -13,16 +13,18 @@ const TXN: &str = "[IF comparison...] [THEN operation...] [ELSE operation...]";
 
 #[allow(clippy::redundant_closure, reason = "the closures make the handlers generic over the lifetime of their arguments")]
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::read("kv.get", -2, |ctx, args| Get::handle(ctx, args)).keys(first_key_read).docs(
+    Command::read("kv.get", -2, |ctx, args| Get::handle(ctx, args)).prefetches_keys().keys(first_key_read).docs(
         "key:string [REV revision:integer]",
         "Returns a versioned key with its revisions and lease.",
         LOG,
     ),
     Command::write("kv.put", -3, |ctx, args| Put::handle(ctx, args))
+        .prefetches_keys()
         .checks_keys_with("LEASE")
         .keys(|args, accesses| Put::find_keys(args, accesses))
         .docs("key:string value [LEASE id:integer] [PREV] [KEEPVALUE] [KEEPLEASE]", "Writes a versioned key.", LOG),
     Command::write("kv.del", -2, |ctx, args| Delete::handle(ctx, args))
+        .prefetches_keys()
         .keys(|args, accesses| Delete::find_keys(args, accesses))
         .allow_oom()
         .docs(
@@ -30,34 +32,34 @@ pub(crate) const COMMANDS: &[Command] = &[
             "Deletes a range of versioned keys in one revision.",
             SCAN,
         ),
-    Command::read("kv.range", -2, |ctx, args| Range::handle(ctx, args)).keys(crate::range::first_range_read).docs(
+    Command::read("kv.range", -2, |ctx, args| Range::handle(ctx, args)).prefetches_keys().keys(crate::range::first_range_read).docs(
         "key:string [PREFIX | TO end:string] [REV revision:integer] [LIMIT count] [KEYSONLY] [COUNTONLY] [SORT field] [DESC] \
          [MINMOD min-mod:integer] [MAXMOD max-mod:integer] [MINCREATE min-create:integer] [MAXCREATE max-create:integer] [PAGED]",
         "Returns a range of versioned keys at a retained revision.",
         SCAN,
     ),
     Command::write("kv.txn", -1, txn::execute)
+        .prefetches_keys()
         .checks_keys_with("LEASE")
         .allocation(txn::allocation)
         .keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses)))
         .docs(TXN, "Compares versioned keys, then runs one of two lists of operations atomically.", SCAN),
-    Command::read("kv.txn_ro", -1, txn::execute_read_only).keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses))).docs(
-        TXN,
-        "Runs a KV.TXN that only reads.",
-        SCAN,
-    ),
+    Command::read("kv.txn_ro", -1, txn::execute_read_only)
+        .prefetches_keys()
+        .keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses)))
+        .docs(TXN, "Runs a KV.TXN that only reads.", SCAN),
     Command::read("kv.watch", -2, watch::watch).keys(crate::range::first_range_read).blocking().docs(
         "key:string [PREFIX | TO end:string] [FROM revision:integer] [LIMIT count] [PREV] [NOPUT] [NODELETE] [BLOCK milliseconds] \
          [AFTER cursor:string]",
         "Returns the changes to a range of versioned keys from a revision on, optionally waiting for one.",
         SCAN,
     ),
-    Command::read("kv.history", -2, watch::history).keys(first_key_read).docs(
+    Command::read("kv.history", -2, watch::history).prefetches_keys().keys(first_key_read).docs(
         "key:string [FROM revision:integer] [LIMIT count]",
         "Returns the retained versions of a key.",
         "O(log N + M) for M versions",
     ),
-    Command::write("kv.incr", -2, counter::increment).keys(first_key_written).docs(
+    Command::write("kv.incr", -2, counter::increment).prefetches_keys().keys(first_key_written).docs(
         "key:string [BY increment] [MIN min:integer] [MAX max:integer] [TTL milliseconds]",
         "Adds to a versioned counter unless the result is out of bounds.",
         LOG,

@@ -7,6 +7,7 @@ use crate::maintenance::Task;
 use crate::request::{Request, timeout_ms};
 use crate::state::{release_locks, state};
 use store::limits::{Allocation, KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
+use store::spill::Prefetch;
 use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Revision, Value, Wake};
 
 const OPERATIONS_MAX: usize = 8192;
@@ -72,6 +73,17 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     release_locks(ctx, request.id, 0);
     request.awaits_wal = true;
     request.reply(ctx, 0)
+}
+
+/// Declares the keys that a small commit writes.
+pub(crate) fn prefetch(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
+    crate::prefetch::skip(args, 2)?;
+    for operation in parse(args, FeatureLevel::LATEST)? {
+        if let Operation::Put(key, _) | Operation::Delete(key) = operation {
+            prefetch.key(key);
+        }
+    }
+    Ok(())
 }
 
 fn new_hold(ctx: &Context<'_>, request: &Request, operations: &[Operation<'_>]) -> Result<Hold> {

@@ -11,6 +11,7 @@ mod lock_table;
 mod locks;
 mod maintenance;
 mod moves;
+mod prefetch;
 mod reads;
 mod request;
 mod rows;
@@ -48,15 +49,24 @@ const COMMANDS: &[Command] = &[
         "O(N) in the database's changes"
     ),
     command!(
-        Command::write("sql.commit", -11, commit::commit).blocking(),
+        Command::write("sql.commit", -11, commit::commit).prefetch(commit::prefetch).blocking(),
         " BLOCK ms registered staged [operation...]",
         "Validates and commits a transaction.",
         "O(log N) per operation"
     ),
-    command!(Command::read("sql.count", -9, reads::count), " [TRY] start end", "Counts the keys in a range.", "O(log N)"),
+    command!(
+        Command::read("sql.count", -9, reads::count).prefetch(prefetch::count),
+        " [TRY] start end",
+        "Counts the keys in a range.",
+        "O(log N)"
+    ),
     command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
     command!(
-        Command::write("sql.forcecommit", -11, commit::commit).blocking().allow_oom().allocation(commit::forced_commit_allocation),
+        Command::write("sql.forcecommit", -11, commit::commit)
+            .prefetch(commit::prefetch)
+            .blocking()
+            .allow_oom()
+            .allocation(commit::forced_commit_allocation),
         " BLOCK ms registered staged [operation...]",
         "Commits a transaction even when memory is exhausted.",
         "O(log N) per operation"
@@ -67,9 +77,14 @@ const COMMANDS: &[Command] = &[
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"
     ),
-    command!(Command::read("sql.get", -8, reads::get), " [TRY] latest [row...]", "Reads keys at a snapshot.", "O(log N) per key"),
     command!(
-        Command::write("sql.lock", -11, locks::lock).blocking().allow_oom().on_cancel(locks::cancel),
+        Command::read("sql.get", -8, reads::get).prefetch(prefetch::get),
+        " [TRY] latest [row...]",
+        "Reads keys at a snapshot.",
+        "O(log N) per key"
+    ),
+    command!(
+        Command::write("sql.lock", -11, locks::lock).prefetch(prefetch::lock).blocking().allow_oom().on_cancel(locks::cancel),
         " (TRY | BLOCK ms) registered savepoint [(mode policy row)...]",
         "Locks and reads keys.",
         "O(log N) per key"
@@ -88,7 +103,7 @@ const COMMANDS: &[Command] = &[
         "O(log N) per position"
     ),
     command!(
-        Command::read("sql.scan", -12, reads::scan),
+        Command::read("sql.scan", -12, reads::scan).prefetch(prefetch::scan),
         " [TRY] latest start end reverse limit",
         "Reads a page of a range.",
         "O(log N + limit)"

@@ -1,6 +1,7 @@
 //! How a service declares itself and its commands.
 
 use crate::limits::Allocation;
+use crate::spill::Prefetch;
 use crate::stores::erase::EraseHook;
 use crate::{Args, Context, KeyRange, Result, Retention, Value};
 
@@ -12,6 +13,8 @@ pub type DeadlineHook = fn(&mut Context<'_>, &[u8]) -> Result<()>;
 pub type Accesses = Vec<(KeyRange, Access)>;
 /// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail too.
 pub type KeyFinder = fn(&mut Args<'_>, &mut Accesses) -> Result<()>;
+/// Declares the reads of a request.
+type ReadFinder = fn(&mut Args<'_>, &mut Prefetch<'_>) -> Result<()>;
 /// Classifies a request. If it fails, the handler must fail too.
 type AllocationFinder = fn(&mut Args<'_>) -> Result<Allocation>;
 
@@ -140,6 +143,15 @@ pub struct Command {
     keys: KeyFinder,
     authorizer_keyword: Option<&'static str>,
     allocation: Option<AllocationFinder>,
+    reads: Reads,
+}
+
+/// How a command declares its reads.
+#[derive(Clone, Copy)]
+enum Reads {
+    Undeclared,
+    Keys,
+    Found(ReadFinder),
 }
 
 impl Command {
@@ -162,6 +174,7 @@ impl Command {
             keys: |_, _| Ok(()),
             authorizer_keyword: None,
             allocation: None,
+            reads: Reads::Undeclared,
         }
     }
 
@@ -179,6 +192,31 @@ impl Command {
     /// Declares its keys. Without this, it needs no key permission.
     pub const fn keys(self, keys: KeyFinder) -> Command {
         Command { keys, ..self }
+    }
+
+    /// Declares what it reads, so that cold leaves are read before it runs. Any other read of one blocks its core.
+    #[doc(hidden)]
+    pub const fn prefetch(self, find: ReadFinder) -> Command {
+        Command { reads: Reads::Found(find), ..self }
+    }
+
+    /// Like [`Command::prefetch`], if its [keys](Command::keys) are the versioned keys that it reads.
+    #[doc(hidden)]
+    pub const fn prefetches_keys(self) -> Command {
+        Command { reads: Reads::Keys, ..self }
+    }
+
+    pub(crate) fn declare_reads(&self, args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
+        /// A range may have a small limit, which is not known here.
+        const RANGE_ROWS: usize = 128;
+        let mut accesses = Vec::new();
+        match self.reads {
+            Reads::Undeclared => {}
+            Reads::Keys => (self.keys)(args, &mut accesses)?,
+            Reads::Found(find) => find(args, prefetch)?,
+        }
+        accesses.iter().for_each(|(range, _)| prefetch.range(range, RANGE_ROWS, false));
+        Ok(())
     }
 
     /// Lets it call [`Context::wait`] in requests that have a `BLOCK` argument.

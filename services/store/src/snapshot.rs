@@ -8,12 +8,17 @@ use crate::mvcc::{Header, Table};
 use crate::tree::{Leaves, Row, Tree};
 use crate::{Change, Corrupt, Entry, Retention, Store, StoreId};
 use std::fmt;
+use std::sync::Arc;
 
 const TRAILER: u8 = 0xff;
 const CHUNK_BYTES: usize = if cfg!(test) { 200 } else { 64 * 1024 };
 
 /// A point-in-time copy of some stores, yielding their chunks. It shares memory with the live stores until they change.
-pub struct Snapshot(Vec<Remaining>);
+pub struct Snapshot {
+    stores: Vec<Remaining>,
+    /// See [`crate::Stores::has_snapshots`].
+    _token: Arc<()>,
+}
 
 struct Remaining {
     id: StoreId,
@@ -22,20 +27,27 @@ struct Remaining {
 }
 
 impl Snapshot {
-    pub(crate) fn of<'a>(stores: impl Iterator<Item = (&'a StoreId, &'a Store)>) -> Snapshot {
+    pub(crate) fn of<'a>(stores: impl Iterator<Item = (&'a StoreId, &'a Store)>, token: Arc<()>) -> Snapshot {
         let copy = |(id, store): (&StoreId, &Store)| {
             let mut trailer = vec![TRAILER];
             put_numbers(&mut trailer, store.header.to_numbers());
             put_numbers(&mut trailer, [store.digest()]);
             Remaining { id: id.clone(), tables: store.tables.clone().map(Tree::into_leaves).into(), trailer }
         };
-        Snapshot(stores.map(copy).collect())
+        Snapshot { stores: stores.map(copy).collect(), _token: token }
+    }
+
+    /// Whether the next chunk starts with a cold leaf that is still being read. Taking it now would block.
+    #[doc(hidden)]
+    pub fn awaits_disk(&mut self) -> bool {
+        let tables = self.stores.last_mut().map_or(&mut [][..], |store| &mut store.tables);
+        tables.iter_mut().rev().find(|leaves| !leaves.is_empty()).is_some_and(|leaves| !leaves.prefetch())
     }
 }
 
 impl fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|store| &store.id)).finish()
+        f.debug_list().entries(self.stores.iter().map(|store| &store.id)).finish()
     }
 }
 
@@ -43,10 +55,11 @@ impl Iterator for Snapshot {
     type Item = (StoreId, Vec<u8>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let store = self.0.last_mut()?;
+        let store = self.stores.last_mut()?;
         while let Some(table) = store.tables.len().checked_sub(1) {
             let mut chunk = vec![table as u8];
-            while chunk.len() < CHUNK_BYTES {
+            // A chunk ends early rather than wait for the disk.
+            while chunk.len() < CHUNK_BYTES && (store.tables[table].prefetch() || chunk.len() == 1) {
                 if !store.tables[table].visit_next(|(key, value)| [key, value].iter().for_each(|bytes| put_bytes(&mut chunk, bytes))) {
                     store.tables.pop();
                     break;
@@ -56,7 +69,7 @@ impl Iterator for Snapshot {
                 return Some((store.id.clone(), chunk));
             }
         }
-        self.0.pop().map(|store| (store.id, store.trailer))
+        self.stores.pop().map(|store| (store.id, store.trailer))
     }
 }
 

@@ -1,5 +1,11 @@
 //! The interface to a core's spill log, which holds data that has left memory. See `docs/internals/spill.md`.
 
+pub use crate::tree::Sweep;
+
+use crate::mvcc::Table;
+use crate::tree::Span;
+use crate::{KeyRange, Store};
+
 /// Names an entry of a [`Spill`] log until it is released. Compaction does not change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpillId(pub u32);
@@ -36,4 +42,50 @@ pub trait Spill: Send + Sync {
 
     /// Deletes an entry. Its ID may be reused at once.
     fn release(&self, id: SpillId);
+}
+
+/// Collects the reads that a request will make, so that its cold leaves are read before it runs; see [`crate::Command::prefetch`].
+pub struct Prefetch<'a> {
+    store: &'a Store,
+    reader: Reader,
+    is_ready: bool,
+}
+
+impl<'a> Prefetch<'a> {
+    pub(crate) fn new(store: &'a Store, reader: Reader) -> Prefetch<'a> {
+        Prefetch { store, reader, is_ready: true }
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    /// A versioned key will be read or written.
+    pub fn key(&mut self, key: &[u8]) {
+        self.add(Table::Current, key, Span::ROW);
+    }
+
+    /// An unversioned row will be read or written.
+    pub fn row(&mut self, key: &[u8]) {
+        self.add(Table::Rows, key, Span::ROW);
+    }
+
+    /// Up to `rows` versioned keys at one end of a range will be read.
+    pub fn range(&mut self, range: &KeyRange, rows: usize, is_reverse: bool) {
+        if let Some(key) = range.as_key() {
+            return self.key(key);
+        }
+        // Finding the range's ranks needs both ends.
+        self.key(&range.start);
+        range.end.iter().for_each(|end| self.key(end));
+        match (&range.end, is_reverse) {
+            (end, false) => self.add(Table::Current, &range.start, Span { rows, is_reverse, bound: end.as_deref() }),
+            (Some(end), true) => self.add(Table::Current, end, Span { rows, is_reverse, bound: Some(&range.start) }),
+            (None, true) => {}
+        }
+    }
+
+    fn add(&mut self, table: Table, key: &[u8], span: Span<'_>) {
+        self.is_ready &= self.store.table(table).prefetch(key, span, self.reader);
+    }
 }

@@ -1,5 +1,6 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
+mod cold;
 pub(crate) mod erase;
 mod floor;
 pub(crate) mod memory;
@@ -63,6 +64,8 @@ struct Slot {
     due: Option<u64>,
     usage: StoreUsage,
     is_tracked: bool,
+    /// What [`Stores::settle`] last found on disk.
+    saved_bytes: usize,
     /// A key of the store's schedule. The deadlines before it wait for memory.
     deferred_before: Option<Vec<u8>>,
     /// [`Stores::version`] after the store's last change.
@@ -83,6 +86,7 @@ pub struct Stores {
     garbage: Vec<Leaves>,
     level: SharedLevel,
     counter_floor: Arc<AtomicU64>,
+    cold: cold::Cold,
 }
 
 impl Stores {
@@ -100,6 +104,7 @@ impl Stores {
             garbage: Vec::new(),
             level: SharedLevel::default(),
             counter_floor: Arc::default(),
+            cold: cold::Cold::default(),
         }
     }
 
@@ -240,7 +245,7 @@ impl Stores {
 
     /// Copies the selected stores in O(1) each.
     pub fn snapshot(&self, select: impl Fn(&StoreId) -> bool) -> Snapshot {
-        Snapshot::of(self.iter().filter(|(id, _)| select(id)))
+        Snapshot::of(self.iter().filter(|(id, _)| select(id)), self.cold.snapshots.clone())
     }
 
     /// Loads the next chunk of a [`Snapshot`]. After an error, the caller must [`Stores::clear`].
@@ -261,6 +266,8 @@ impl Stores {
     /// Takes over the stores of `other`, none of which may exist here, and its garbage.
     pub fn merge(&mut self, other: Stores) {
         self.garbage.extend(other.garbage);
+        self.cold.saved_bytes += other.cold.saved_bytes;
+        self.cold.is_used |= other.cold.is_used;
         for (id, slot) in other.slots {
             self.slots.insert(id.clone(), Box::new(Slot { due: None, usage: StoreUsage::default(), is_tracked: false, ..*slot }));
             self.reindex(&id, false);
@@ -300,7 +307,7 @@ impl Stores {
     /// Frees some memory of removed stores.
     pub fn free_garbage(&mut self) {
         for _ in 0..LEAVES_FREED_PER_CALL {
-            self.garbage.pop_if(|leaves| !leaves.visit_next(|_| {}));
+            self.garbage.pop_if(|leaves| !leaves.skip_next());
         }
     }
 
@@ -364,6 +371,21 @@ impl Stores {
     }
 
     fn transact<T>(
+        &mut self,
+        id: &StoreId,
+        now: u64,
+        is_writable: bool,
+        attempt: &Attempt,
+        body: impl FnOnce(&mut Context<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let result = self.run_transaction(id, now, is_writable, attempt, body);
+        if self.cold.is_used {
+            self.settle(id);
+        }
+        result
+    }
+
+    fn run_transaction<T>(
         &mut self,
         id: &StoreId,
         now: u64,
@@ -446,6 +468,9 @@ impl Stores {
         (slot.cache, slot.renewals, slot.needs_resume, slot.deferred_before) = (None, Renewals::default(), true, None);
         let result = change(&mut slot.store);
         self.reindex(id, result.unwrap_or(is_new));
+        if self.cold.is_used {
+            self.settle(id);
+        }
         result.map(drop)
     }
 
@@ -461,6 +486,7 @@ impl Stores {
         }
         self.reschedule(id, remove);
         if remove && let Some(slot) = self.slots.remove(id) {
+            self.cold.saved_bytes -= slot.saved_bytes;
             self.garbage.extend(slot.store.tables.map(Tree::into_leaves));
         }
     }

@@ -1,8 +1,10 @@
 //! An in-memory host for testing a service without the engine.
 
+use crate::spill::{Reader, Spill, SpillId};
 use crate::stores::memory::Allowance;
 use crate::{Attempt, Command, Error, Outcome, Result, Service, StoreId, Stores, Value, Waiters};
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Runs a service on a simulated clock. After every transaction it checks that a follower reaches the same digest.
 pub struct Harness {
@@ -194,5 +196,73 @@ impl Rng {
     /// One of `items`.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.below(items.len())]
+    }
+}
+
+/// A spill log in memory. Like the real one, it reuses IDs. A prefetch is complete when it is repeated.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct MemorySpill(Mutex<SpillState>);
+
+#[derive(Default)]
+struct SpillState {
+    entries: BTreeMap<SpillId, (Vec<u8>, bool)>,
+    free: Vec<SpillId>,
+    reads: usize,
+    blocking_reads: usize,
+}
+
+#[doc(hidden)]
+impl MemorySpill {
+    pub fn entries(&self) -> usize {
+        self.lock().entries.len()
+    }
+
+    pub fn reads(&self) -> usize {
+        self.lock().reads
+    }
+
+    /// The reads that were not prefetched.
+    pub fn blocking_reads(&self) -> usize {
+        self.lock().blocking_reads
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SpillState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Spill for MemorySpill {
+    fn entry_bytes_max(&self) -> usize {
+        16 << 20
+    }
+
+    fn append(&self, bytes: &[u8]) -> Option<SpillId> {
+        let mut state = self.lock();
+        let id = state.free.pop().unwrap_or(SpillId(state.entries.len() as u32));
+        state.entries.insert(id, (bytes.to_vec(), false));
+        Some(id)
+    }
+
+    fn entry_bytes(&self, id: SpillId) -> usize {
+        self.lock().entries[&id].0.len()
+    }
+
+    fn prefetch(&self, id: SpillId, _: Reader) -> bool {
+        std::mem::replace(&mut self.lock().entries.get_mut(&id).expect("the entry exists").1, true)
+    }
+
+    fn read(&self, id: SpillId) -> Vec<u8> {
+        let state = &mut *self.lock();
+        let (bytes, is_prefetched) = state.entries.get_mut(&id).expect("the entry exists");
+        state.reads += 1;
+        state.blocking_reads += usize::from(!std::mem::take(is_prefetched));
+        bytes.clone()
+    }
+
+    fn release(&self, id: SpillId) {
+        let mut state = self.lock();
+        state.entries.remove(&id).expect("an entry is released once");
+        state.free.push(id);
     }
 }

@@ -7,6 +7,7 @@ mod write_set;
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::mvcc::{Header, Table, change_position, history_key};
+use crate::spill::Prefetch;
 use crate::tree::RemovedRows;
 use crate::{Change, ChangeKind, Entry, Retention, Revision, Store};
 use write_set::WriteSet;
@@ -102,6 +103,18 @@ pub(crate) fn replay(store: &mut Store, mut effects: &[u8]) -> Option<bool> {
     transaction.apply_all(&ops);
     transaction.commit(time_ms);
     Some(ops.contains(&Op::Destroy))
+}
+
+/// Declares the rows that replaying `effects` changes.
+pub(crate) fn prefetch(mut effects: &[u8], prefetch: &mut Prefetch<'_>) {
+    let _base_and_time = [(); 2].map(|()| take_number(&mut effects));
+    while let Some(op) = Op::decode(&mut effects) {
+        match op {
+            Op::Put { key, .. } | Op::Delete(key) | Op::DeleteAt { key, .. } => prefetch.key(key),
+            Op::PutRow(key, _) | Op::DeleteRow(key) => prefetch.row(key),
+            _ => {}
+        }
+    }
 }
 
 /// Writes in progress. The caller must commit or roll back.

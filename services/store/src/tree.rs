@@ -1,13 +1,19 @@
 //! A copy-on-write B+ tree from byte strings to byte strings.
 //!
 //! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so ranges are counted and skipped in
-//! O(log n). Cloning is O(1); a write then copies only its own path. Only a root leaf is ever empty.
+//! O(log n). Cloning is O(1); a write then copies only its own path. Only a root leaf is ever empty. A leaf may be [on disk](cold).
 
 mod bulk;
+mod cold;
+#[cfg(test)]
+mod cold_tests;
 
 pub(crate) use bulk::RemovedRows;
+pub(crate) use cold::Span;
+pub use cold::Sweep;
 
 use crate::KeyRange;
+use cold::{ColdLeaf, Loaded, Residency, Thaw};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,6 +32,8 @@ pub(crate) type Row<'a> = (&'a [u8], &'a [u8]);
 pub(crate) struct Tree {
     root: Arc<Node>,
     totals: Totals,
+    loaded: Loaded,
+    saved_bytes: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -36,10 +44,20 @@ struct Totals {
     digest: u64,
 }
 
-#[derive(Clone)]
 enum Node {
     Leaf(Leaf),
+    Cold(ColdLeaf),
     Inner(Vec<Child>),
+}
+
+impl Clone for Node {
+    fn clone(&self) -> Node {
+        match self {
+            Node::Leaf(leaf) => Node::Leaf(leaf.clone()),
+            Node::Cold(_) => unreachable!("a cold leaf is read before it changes"),
+            Node::Inner(children) => Node::Inner(children.clone()),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -62,6 +80,7 @@ struct Separator {
 struct Leaf {
     bytes: Vec<u8>,
     offsets: Vec<u32>,
+    residency: Residency,
 }
 
 impl Tree {
@@ -83,8 +102,24 @@ impl Tree {
         loop {
             match node {
                 Node::Inner(children) => node = &children[child_for(children, key)].node,
-                Node::Leaf(leaf) => return leaf.search(key).ok().map(|index| leaf.row(index)),
+                node => {
+                    let leaf = self.leaf(node);
+                    return leaf.search(key).ok().map(|index| leaf.row(index));
+                }
             }
+        }
+    }
+
+    /// The rows of a node without children, which are read from the disk if it is cold.
+    #[inline]
+    fn leaf<'a>(&'a self, node: &'a Node) -> &'a Leaf {
+        match node {
+            Node::Leaf(leaf) => {
+                leaf.residency.note_read();
+                leaf
+            }
+            Node::Cold(cold) => self.loaded.get_or_read(cold),
+            Node::Inner(_) => unreachable!("the node has no children"),
         }
     }
 
@@ -114,13 +149,13 @@ impl Tree {
                     rank += children[..index].iter().map(|child| child.len).sum::<usize>();
                     node = &children[index].node;
                 }
-                Node::Leaf(leaf) => return rank + leaf.search(key).unwrap_or_else(|index| index),
+                node => return rank + self.leaf(node).search(key).unwrap_or_else(|index| index),
             }
         }
     }
 
-    /// The leaf that holds `rank`, and the rank of its first row.
-    fn leaf_at(&self, rank: usize) -> (&Leaf, usize) {
+    /// The leaf node that holds `rank`, and the rank of its first row.
+    fn node_at(&self, rank: usize) -> (&Node, usize) {
         let (mut node, mut first) = (&*self.root, 0);
         loop {
             match node {
@@ -132,7 +167,7 @@ impl Tree {
                     }
                     node = &children[index].node;
                 }
-                Node::Leaf(leaf) => return (leaf, first),
+                node => return (node, first),
             }
         }
     }
@@ -148,7 +183,8 @@ impl Tree {
 
     /// Changes the leaf for `key`. `change` also gets the bound that its keys must stay below, and returns its new right siblings.
     fn edit<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>)) -> T {
-        let (result, siblings, _) = Arc::make_mut(&mut self.root).edit(key, None, change);
+        let mut thaw = Thaw { loaded: &self.loaded, saved_bytes: &mut self.saved_bytes };
+        let (result, siblings, _) = thaw.make_mut(&mut self.root).edit(key, None, &mut thaw, change);
         if !siblings.is_empty() {
             let first = Child { separator: Separator::new(&[]), len: self.root.len(), node: self.root.clone() };
             self.root = Arc::new(Node::Inner(std::iter::once(first).chain(siblings).collect()));
@@ -217,6 +253,7 @@ impl Node {
     fn len(&self) -> usize {
         match self {
             Node::Leaf(leaf) => leaf.offsets.len(),
+            Node::Cold(cold) => cold.len as usize,
             Node::Inner(children) => children.iter().map(|child| child.len).sum(),
         }
     }
@@ -226,21 +263,24 @@ impl Node {
         &mut self,
         key: &[u8],
         bound: Option<&[u8]>,
+        thaw: &mut Thaw<'_>,
         change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
     ) -> (T, Vec<Child>, isize) {
         let children = match self {
             Node::Leaf(leaf) => {
+                leaf.residency.note_write();
                 let before = leaf.offsets.len();
                 let (result, siblings) = change(leaf, bound);
                 let after = leaf.offsets.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
                 return (result, siblings, after as isize - before as isize);
             }
+            Node::Cold(_) => unreachable!("the caller has read it"),
             Node::Inner(children) => children,
         };
         let index = child_for(children, key);
         let (child, later) = children[index..].split_first_mut().expect("the index is that of a child");
         let bound = later.first().map(|next| &*next.separator.key).or(bound);
-        let (result, siblings, growth) = Arc::make_mut(&mut child.node).edit(key, bound, change);
+        let (result, siblings, growth) = thaw.make_mut(&mut child.node).edit(key, bound, thaw, change);
         child.len = child.len.strict_add_signed(growth);
         if child.len == 0 {
             children.remove(index);
@@ -262,6 +302,7 @@ impl Node {
     fn into_child(self) -> Child {
         let separator = match &self {
             Node::Leaf(leaf) => Separator::new(leaf.row(0).0),
+            Node::Cold(_) => unreachable!("a new node is in memory"),
             Node::Inner(children) => children[0].separator.clone(),
         };
         Child { separator, len: self.len(), node: Arc::new(self) }
@@ -273,6 +314,8 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
     let Some([left, right]) = children.get(index.saturating_sub(1)..=index) else { return };
     let fits = match (&*left.node, &*right.node) {
         (Node::Leaf(left), Node::Leaf(right)) => left.bytes.len() + right.bytes.len() <= LEAF_BYTES_MAX * 3 / 4,
+        // A merge is not worth a disk read.
+        (Node::Cold(_), _) | (_, Node::Cold(_)) => false,
         (Node::Inner(left), Node::Inner(right)) => left.len() + right.len() <= CHILDREN_MAX * 3 / 4,
         _ => unreachable!("siblings have equal heights"),
     };
@@ -284,6 +327,7 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
     left.len += len;
     match (Arc::make_mut(&mut left.node), Arc::unwrap_or_clone(node)) {
         (Node::Leaf(left), Node::Leaf(right)) => {
+            left.residency.note_write();
             let base = left.bytes.len() as u32;
             left.offsets.extend(right.offsets.iter().map(|offset| base + offset));
             left.bytes = [&left.bytes[..], &right.bytes].concat();
@@ -297,6 +341,10 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
 }
 
 impl Leaf {
+    fn new(bytes: Vec<u8>, offsets: Vec<u32>) -> Leaf {
+        Leaf { bytes, offsets, residency: Residency::default() }
+    }
+
     fn offset(&self, index: usize) -> usize {
         self.offsets.get(index).map_or(self.bytes.len(), |offset| *offset as usize)
     }
@@ -326,7 +374,7 @@ impl Leaf {
             (Ok(index), Some(value)) => self.write_row(index, key, value),
             // A new neighbor of a large row gets its own leaf, so that the large row is not copied.
             (Err(index), Some(value)) if self.bytes.len() > LEAF_BYTES_MAX => {
-                let mut other = Leaf { bytes: Vec::new(), offsets: vec![0] };
+                let mut other = Leaf::new(Vec::new(), vec![0]);
                 other.write_row(0, key, value);
                 if index == 0 {
                     std::mem::swap(self, &mut other);
@@ -390,7 +438,7 @@ impl Leaf {
 
     fn copy(&self, rows: Range<usize>) -> Leaf {
         let bytes = self.offset(rows.start)..self.offset(rows.end);
-        Leaf { offsets: self.offsets[rows].iter().map(|offset| offset - bytes.start as u32).collect(), bytes: self.bytes[bytes].to_vec() }
+        Leaf::new(self.bytes[bytes.clone()].to_vec(), self.offsets[rows].iter().map(|offset| offset - bytes.start as u32).collect())
     }
 }
 
@@ -410,7 +458,14 @@ pub struct Rows<'a> {
 impl<'a> Rows<'a> {
     fn row(&mut self, rank: usize) -> Row<'a> {
         let cached = self.leaf.filter(|(leaf, first)| (*first..first + leaf.offsets.len()).contains(&rank));
-        let (leaf, first) = *self.leaf.insert(cached.unwrap_or_else(|| self.tree.leaf_at(rank)));
+        let (leaf, first) = cached.unwrap_or_else(|| {
+            let (node, first) = self.tree.node_at(rank);
+            if matches!(node, Node::Cold(_)) && self.leaf.is_some_and(|(leaf, previous)| previous + leaf.offsets.len() == first) {
+                self.tree.read_ahead(first..self.ranks.end);
+            }
+            (self.tree.leaf(node), first)
+        });
+        self.leaf = Some((leaf, first));
         leaf.row(rank - first)
     }
 }
@@ -445,15 +500,27 @@ pub(crate) struct Leaves(Vec<Arc<Node>>);
 impl Leaves {
     /// Visits the rows of the next leaf. Returns `false` if there is none.
     pub(crate) fn visit_next(&mut self, visit: impl FnMut(Row<'_>)) -> bool {
-        while let Some(node) = self.0.pop() {
-            match &*node {
-                Node::Inner(children) => self.0.extend(children.iter().rev().map(|child| child.node.clone())),
-                Node::Leaf(leaf) => {
-                    leaf.rows().for_each(visit);
-                    return true;
-                }
-            }
+        self.descend();
+        match self.0.pop().as_deref() {
+            Some(Node::Leaf(leaf)) => leaf.rows().for_each(visit),
+            Some(Node::Cold(cold)) => cold.read().rows().for_each(visit),
+            _ => return false,
         }
-        false
+        true
+    }
+
+    /// Releases the next leaf without reading it. Returns `false` if there is none.
+    pub(crate) fn skip_next(&mut self) -> bool {
+        self.descend();
+        self.0.pop().is_some()
+    }
+
+    /// Puts the next leaf on top of the stack.
+    fn descend(&mut self) {
+        while let Some(node) = self.0.pop_if(|node| matches!(**node, Node::Inner(_)))
+            && let Node::Inner(children) = &*node
+        {
+            self.0.extend(children.iter().rev().map(|child| child.node.clone()));
+        }
     }
 }

@@ -3,13 +3,18 @@
 //! [`Shard::record`] is the one accessor that resolves a stub, so a handler never sees one. It reads from the disk unless
 //! [`Shard::awaits_disk`] has prefetched the value. Code that needs only a key's metadata calls [`Shard::raw_record`].
 //!
-//! Moving a value in either direction is not a change: it is not logged, and no observer, snapshot or digest can tell.
+//! Moving a value in either direction is not a change: it is not logged, and is invisible to observers, snapshots and digests.
 
+mod hand;
 pub(crate) mod stub;
+#[cfg(test)]
+mod tests;
 mod victims;
 
+pub use hand::SpillStep;
 pub use store::spill::{Reader, Spill, SpillId};
-pub use victims::SpillStep;
+
+pub(crate) use hand::Hand;
 
 use crate::command::{Command, Flags, keys_of};
 use crate::key::{Db, Key, PartitionId};
@@ -18,11 +23,11 @@ use crate::storage::heap::Handle;
 use crate::storage::record::{self, Record, Shape};
 use crate::storage::retained::Retained;
 use crate::storage::table::Place;
+use crate::stores::ServiceCommand;
 use crate::wire::Args;
 use std::borrow::Cow;
 use std::sync::Arc;
 use stub::Stub;
-use victims::Hand;
 
 /// How many cold reads are remembered. A value that is read again within about this many returns to memory.
 const RECENT_READS: usize = 4096;
@@ -43,6 +48,8 @@ pub struct SpillOptions {
 pub struct SpillPlan {
     /// Some core can still free memory by spilling, so keys are not evicted and writes are not refused.
     pub has_relief: bool,
+    /// Only the disk limit prevents spilling, so deleting a cold value makes as much room as deleting a hot one.
+    pub is_disk_full: bool,
     /// Above this usage, writes wait for spilling.
     pub wait_above_bytes: usize,
     /// Below this usage, every cold value that is read returns to memory.
@@ -62,6 +69,8 @@ pub(crate) struct Cold {
     recent_reads: Box<[Option<SpillId>]>,
     reads: u64,
     promotions: u64,
+    /// See [`Shard::disk_credit_bytes`].
+    credit_bytes: usize,
     hand: Hand,
 }
 
@@ -69,9 +78,19 @@ pub(crate) struct Cold {
 impl Shard {
     /// Lets this shard move data to `log`.
     pub fn attach_spill(&mut self, log: Arc<dyn Spill>, options: SpillOptions) {
-        let plan = SpillPlan { has_relief: true, wait_above_bytes: usize::MAX, promote_below_bytes: 0 };
+        let plan = SpillPlan { has_relief: true, is_disk_full: false, wait_above_bytes: usize::MAX, promote_below_bytes: 0 };
         let (copies, recent_reads) = (Retained::new(), vec![None; RECENT_READS].into());
-        self.cold = Some(Box::new(Cold { log, options, plan, copies, recent_reads, reads: 0, promotions: 0, hand: Hand::default() }));
+        self.cold = Some(Box::new(Cold {
+            log,
+            options,
+            plan,
+            copies,
+            recent_reads,
+            reads: 0,
+            promotions: 0,
+            credit_bytes: 0,
+            hand: Hand::default(),
+        }));
     }
 
     /// Whether it has a spill log.
@@ -81,7 +100,21 @@ impl Shard {
     }
 
     pub fn set_spill_plan(&mut self, plan: SpillPlan) {
-        self.cold_mut().plan = plan;
+        let cold = self.cold_mut();
+        (cold.plan, cold.credit_bytes) = (plan, 0);
+        let may_displace = self.may_displace();
+        self.store_host.stores.keep_loaded_leaves(may_displace || self.used_bytes() < plan.promote_below_bytes);
+    }
+
+    /// Whether spilling makes eviction unnecessary.
+    #[inline]
+    pub fn has_relief(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| cold.plan.has_relief)
+    }
+
+    /// Whether entries of deleted data may still be alive, because they are freed in steps or a snapshot shares them.
+    pub fn retains_deleted_entries(&self) -> bool {
+        !self.pending_free.is_empty() || self.stores().has_garbage() || self.stores().has_snapshots()
     }
 
     /// Whether memory is over its limit until spilling catches up. Work that adds data must wait meanwhile.
@@ -95,7 +128,9 @@ impl Shard {
     pub fn awaits_disk(&self, command: &Command, args: Args<'_>, db: Db, reader: Reader) -> bool {
         let (uses_value, writes) = ((command.properties().uses_value)(args), command.flags.has(Flags::WRITE));
         let mut must_wait = writes && (uses_value || command.flags.has(Flags::DENYOOM)) && self.is_spill_behind();
-        if uses_value || (writes && self.scanned_from != crate::snapshot::NOT_WALKING) {
+        if let Some(service) = ServiceCommand::of(command) {
+            must_wait |= self.stores().has_spilled() && !service.prefetch(self.stores(), args, db);
+        } else if uses_value || (writes && self.scanned_from != crate::snapshot::NOT_WALKING) {
             for key in keys_of(command, args).map(|index| self.key(args.get(index))) {
                 // A snapshot in progress needs the value that a write replaces.
                 must_wait |= (uses_value || self.is_scanned(key.partition())) && !self.prefetch_value(db, &key, reader);
@@ -140,10 +175,15 @@ impl Shard {
         self.cold.as_deref_mut().expect("the shard has a spill log")
     }
 
-    /// Whether spilling makes eviction unnecessary.
-    #[inline]
-    pub(crate) fn has_relief(&self) -> bool {
-        self.cold.as_ref().is_some_and(|cold| cold.plan.has_relief)
+    /// The memory that spilling can free thanks to the cold values deleted from a full disk since the last plan.
+    #[inline(always)]
+    pub(crate) fn disk_credit_bytes(&self) -> usize {
+        if let Some(cold) = &self.cold { cold.credit_bytes } else { 0 }
+    }
+
+    /// Whether a read may bring data back at the expense of other data. Without relief, it would cause evictions or refuse writes.
+    fn may_displace(&self) -> bool {
+        self.has_relief() && !self.is_spill_behind()
     }
 
     /// Like [`Shard::prefetch_value`], for a raw record.
@@ -189,9 +229,12 @@ impl Shard {
         cold.reads += 1;
         let is_repeated = cold.recent_reads[id.0 as usize % RECENT_READS].replace(id) == Some(id);
         let is_wanted = is_repeated || cold.reads.is_multiple_of(PROMOTE_ONE_IN);
-        // Without relief, a read would make the server evict keys or refuse writes.
-        let may_displace = cold.plan.has_relief && used_bytes <= cold.plan.wait_above_bytes;
-        if used_bytes < cold.plan.promote_below_bytes || (is_wanted && may_displace) { self.promote(db, partition, found) } else { found.1 }
+
+        if used_bytes < cold.plan.promote_below_bytes || (is_wanted && self.may_displace()) {
+            self.promote(db, partition, found)
+        } else {
+            found.1
+        }
     }
 
     /// Brings a value back to memory if it is cold, and returns its handle. A change in place needs this first.
@@ -228,8 +271,10 @@ impl Shard {
         if let Some(db) = db {
             self.dbs[usize::from(db.0)].note_bytes(charged_bytes, bytes);
         }
-        self.cold_mut().copies.remove(id);
-        self.cold().log.release(id);
+        let cold = self.cold_mut();
+        cold.credit_bytes += if cold.plan.is_disk_full { charged_bytes.saturating_sub(bytes) } else { 0 };
+        cold.copies.remove(id);
+        cold.log.release(id);
     }
 
     /// Call before a raw record's expiry time changes.

@@ -314,10 +314,10 @@ impl Shard {
         eviction != Eviction::NoEviction && if eviction.spares_lasting() { keyspace.timed() > 0 } else { keyspace.len() > 0 }
     }
 
-    /// Used memory without deleted collections that are still being freed, and without the stores' uncharged memory.
+    /// Used memory without deleted collections that are still being freed, the stores' uncharged memory and what is about to be spilled.
     #[inline(always)]
     pub(super) fn retained_bytes(&self) -> usize {
-        self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes())
+        self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes() + self.disk_credit_bytes())
     }
 
     /// Returns whether the usage changed.

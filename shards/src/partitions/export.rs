@@ -123,6 +123,9 @@ impl Export {
                 if self.is_scanning && std::mem::replace(&mut has_scanned, true) {
                     break;
                 }
+                if !self.is_scanning && !chunk.is_empty() && self.stores.as_mut().is_some_and(Snapshot::awaits_disk) {
+                    break;
+                }
                 (self.current, self.offset) = (self.next_frames(shard, bytes_max - chunk.len())?, 0);
                 self.hasher.write(&self.current);
             }

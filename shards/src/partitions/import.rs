@@ -6,6 +6,7 @@
 use super::PARTITIONS_DB;
 use super::export::{END, ENTRY, ITEMS};
 use crate::PackLimits;
+use crate::cold::Hand;
 use crate::evict::Victims;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
@@ -35,11 +36,12 @@ pub(super) struct Import {
 pub(super) struct HiddenCopy {
     pub(super) dbs: Vec<Keyspace>,
     pub(super) stores: Stores,
+    hand: Hand,
 }
 
 impl Default for HiddenCopy {
     fn default() -> HiddenCopy {
-        HiddenCopy { dbs: Vec::new(), stores: Stores::new(services::SERVICES) }
+        HiddenCopy { dbs: Vec::new(), stores: Stores::new(services::SERVICES), hand: Hand::default() }
     }
 }
 
@@ -62,12 +64,27 @@ impl Shard {
         applied
     }
 
+    /// A partition whose hidden copy may have data to spill.
+    pub(crate) fn spillable_import(&self) -> Option<PartitionId> {
+        let is_spillable = |copy: &HiddenCopy| !copy.hand.is_exhausted(self.used_bytes(), copy.stores.resident_bytes());
+        self.partitions.imports.iter().find(|(_, import)| is_spillable(&import.copy)).map(|(partition, _)| *partition)
+    }
+
+    /// Runs `change` with that copy in place of the visible data.
+    pub(crate) fn in_spillable_import<T>(&mut self, change: impl FnOnce(&mut Shard) -> T) -> Option<T> {
+        let (partition, mut import) = self.partitions.imports.remove_entry(&self.spillable_import()?)?;
+        let result = self.in_hidden_copy(&mut import.copy, change);
+        self.partitions.imports.insert(partition, import);
+        Some(result)
+    }
+
     /// Runs `change` with `copy` in place of the visible data, unseen by observers, statistics and a scan in progress.
     fn in_hidden_copy<T>(&mut self, copy: &mut HiddenCopy, change: impl FnOnce(&mut Shard) -> T) -> T {
         let mut exchange = |shard: &mut Shard| {
             copy.dbs.resize_with(shard.dbs.len(), Keyspace::default);
             swap(&mut shard.dbs, &mut copy.dbs);
             swap(&mut shard.store_host.stores, &mut copy.stores);
+            shard.swap_hand(&mut copy.hand);
         };
         let scan = (replace(&mut self.scanned_from, NOT_WALKING), self.walk.take(), take(&mut self.digests));
         let expired: (Victims, Victims) = (take(&mut self.expired), take(&mut self.expired_fields));
@@ -89,7 +106,7 @@ impl Shard {
             return Err(refused("the partition's hidden copy is incomplete"));
         }
         self.remove_partition(partition);
-        let HiddenCopy { dbs, stores } = self.partitions.imports.remove(&partition).expect("checked above").copy;
+        let HiddenCopy { dbs, stores, .. } = self.partitions.imports.remove(&partition).expect("checked above").copy;
         for (mut hidden, db) in dbs.into_iter().zip(0..) {
             // A flush or swap of the visible databases may have reassigned them.
             self.assign_larges(&hidden, Some(Db(db)));
@@ -109,7 +126,7 @@ impl Shard {
     }
 
     fn merge_stores(&mut self, hidden: Stores) {
-        self.heap.note_directory(hidden.bytes(), 0);
+        self.heap.note_directory(hidden.resident_bytes(), 0);
         self.change_stores(|stores| stores.merge(hidden));
     }
 

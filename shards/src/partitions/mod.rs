@@ -154,7 +154,7 @@ impl Partitions {
     }
 
     pub(crate) fn hidden_store_bytes(&self) -> usize {
-        self.imports.values().map(|import| import.copy.stores.bytes()).sum()
+        self.imports.values().map(|import| import.copy.stores.resident_bytes()).sum()
     }
 }
 

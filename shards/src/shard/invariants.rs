@@ -50,7 +50,7 @@ impl Shard {
             hidden.visit(&mut |_, entry| armed += usize::from(self.raw_record(entry.handle).is_armed()));
         }
         assert_eq!(
-            directories + self.larges.directory_bytes() + self.stores().bytes() + self.history.bytes(),
+            directories + self.larges.directory_bytes() + self.stores().resident_bytes() + self.history.bytes(),
             self.heap.bytes_directories() - self.indexing.bytes()
         );
         self.larges.check(&self.heap);

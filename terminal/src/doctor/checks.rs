@@ -94,7 +94,7 @@ fn memory_limit(facts: &Facts) -> Option<Finding> {
 fn cold_data(facts: &Facts) -> Option<Finding> {
     /// About twenty times the latency of a local SSD.
     const SLOW_READ_US: u64 = 5000;
-    /// Fewer reads say little about the disk or the workload.
+    /// Fewer reads are not representative of the disk or the workload.
     const READS_MIN: u64 = 1000;
     const CHECK: &str = "cold data";
     let (status, count) = (facts.info.get("spill_status")?, |name| facts.info.count(name).unwrap_or(0));

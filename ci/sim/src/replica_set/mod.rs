@@ -180,6 +180,7 @@ impl World {
         let listens = vec![Listen::Tcp(MAIN.parse().expect("an address"))];
         let settings = Settings { memory_bytes_max: 1 << 30, db_count: 4, dir: Some("/data".into()), listens, ..Settings::default() };
         let mut settings = settings.changed(&options.map(|(name, value)| (name.into(), value.into()))).expect("valid settings");
+        crate::cold::configure(&mut settings);
         let read_mode = if rng.one_in(4) { "read-index" } else { "lease" };
         settings.fixed.extend([("read-mode", read_mode.into()), ("peer-listen", "10.0.0.1:7379".into())]);
         let secret = rng.one_in(4).then(|| vec![1; 32]);

@@ -24,6 +24,11 @@ fn histories_are_linearizable_and_replicas_converge() {
     assert!(count < 50 || !coverage.contains(&0) && report.replies > 20 * count, "the seeds exercise too little");
 }
 
+#[test]
+fn replicas_of_cold_values_converge() {
+    simulation::cold::with_all_cold(|| (1..=3).for_each(|seed| run(seed, Scenario::Random, None, &mut Report::default()).unwrap()));
+}
+
 /// In this seed, only some cores of the leader know that its log is full when a script starts on all of them.
 #[test]
 fn a_full_log_does_not_split_a_script() {

@@ -2,6 +2,7 @@
 
 mod collections;
 mod pipelines;
+mod spill;
 
 use netio::sim::{Rng, SimOptions};
 use simulation::history::{Operation, apply, explain};

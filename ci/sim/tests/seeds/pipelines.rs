@@ -189,6 +189,11 @@ fn pipelined_histories_with_crashes_are_linearizable() {
 }
 
 #[test]
+fn pipelined_histories_of_cold_values_are_linearizable() {
+    simulation::cold::with_all_cold(pipelined_histories_with_crashes_are_linearizable);
+}
+
+#[test]
 fn injected_ordering_bugs_are_found() {
     for bug in [Bug::BatchesUnordered, Bug::WaitersOvertaken, Bug::BarrierOvertakesWrites, Bug::HoldsReleasedEarly] {
         // A bug may also fail an assertion or deadlock, which ends in a panic.

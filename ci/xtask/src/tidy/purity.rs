@@ -100,6 +100,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place
     "shards/src/storage/table",  // cache-line buckets
+    // Copies of cold records, which stay borrowed while more are read.
+    "shards/src/storage/retained.rs",
     // The C library's cube root, which PostgreSQL calls.
     "sql/types/src/functions/cbrt.rs",
     // PostgreSQL's parser.

@@ -4,7 +4,7 @@ use super::inventory::Inventory;
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
 use super::{Failed, Planner, RecoveryError, RecoveryState, ReplayReport, load_snapshot};
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, folder_bytes};
 use crate::raft_log::{Changed, apply};
 use crate::records;
 use crate::scan_lock::ScanLock;
@@ -14,6 +14,7 @@ use crate::wal::FileOwner;
 use crate::wal::buffer::WalBuffer;
 use crate::wal::replicated::Position;
 use base::clock::boot;
+use base::host_memory::available_bytes;
 use base::slot_map::{CoreId, SlotMap};
 use config::keyring::Keyring;
 use config::settings::Settings;
@@ -36,7 +37,7 @@ const SLICES_PER_SHARD_MAX: u64 = 8;
 /// The server's `databases` setting is not stored in the directory, so this is its maximum.
 const DB_COUNT: u16 = 1024;
 
-/// A member is replayed in this many passes, each with a part of the keyspace in memory.
+/// A member is replayed in at least this many passes, each with a part of the keyspace in memory.
 const MEMBER_SLICES: u16 = 4;
 
 /// Loads and replays a data directory as a start would, without changing it. The caller ensures that no server is using it.
@@ -66,8 +67,9 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     let damaged = |why: String| RecoveryError::damaged(root, root.to_owned(), 0, why);
     let snapshot = log.summary().snapshot;
     let folder = snapshot.as_ref().map(|snapshot| root.join(&snapshot.dir));
+    let snapshot_bytes = folder.as_deref().map_or(0, folder_bytes);
     let mut runner = TaskRunner::new(Settings { keys: keys.clone(), ..Settings::default() })?;
-    let slices = SlotMap::new(MEMBER_SLICES);
+    let slices = SlotMap::new(slices_to_fit(snapshot_bytes).max(MEMBER_SLICES));
     for slice in slices.cores() {
         let (directory, folder) = (directory.clone(), folder.clone());
         let load = Task::new(FileOwner::Load, |task| async move {
@@ -97,7 +99,7 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
         let base = inventory.snapshots.get(attempt);
         let decision = planner.decide(attempt, &inventory, base, snapshot_error.take()).await?;
         let (_, bytes) = progress.progress();
-        let slices = bytes.div_ceil(SLICE_BYTES).clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX);
+        let slices = bytes.div_ceil(SLICE_BYTES).clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX).max(slices_to_fit(bytes).into());
         let slices = SlotMap::new(slices.min(PARTITION_COUNT.into()) as u16);
         let replayed = RecoveryState::none();
         for slice in slices.cores() {
@@ -120,6 +122,11 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
         }
         return Ok(replayed.report());
     }
+}
+
+/// The slices that files of this size need on this machine. With `disk-limit`, the data can be larger than its memory.
+fn slices_to_fit(file_bytes: u64) -> u16 {
+    file_bytes.div_ceil((available_bytes() / 4).max(SLICE_BYTES)).min(PARTITION_COUNT.into()) as u16
 }
 
 fn empty_shard() -> Shard {

@@ -261,8 +261,12 @@ impl ShardSnapshot {
     }
 
     /// Writes versioned stores, one chunk per event-loop iteration.
-    async fn write_stores(&self, stores: stores::Snapshot, output: &mut Output) -> Result<(), Ended> {
-        for (id, chunk) in stores {
+    async fn write_stores(&self, mut stores: stores::Snapshot, output: &mut Output) -> Result<(), Ended> {
+        loop {
+            while stores.awaits_disk() {
+                self.ctx.sleep().await;
+            }
+            let Some((id, chunk)) = stores.next() else { return Ok(()) };
             if self.snapshots().is_cancelled() {
                 return Err(Ended::Cancelled);
             }
@@ -272,7 +276,6 @@ impl ShardSnapshot {
             }
             self.ctx.yield_now().await;
         }
-        Ok(())
     }
 
     async fn abort(&self) {

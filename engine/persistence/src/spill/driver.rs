@@ -103,6 +103,16 @@ impl SpillDriver {
         !state.stats.is_failing && !state.is_full() && (!state.space.is_in_reserve() || state.space.is_any_compacting())
     }
 
+    /// Whether a file could not be created or written, and no retry has succeeded.
+    pub fn is_failing(&self) -> bool {
+        self.log.lock().stats.is_failing
+    }
+
+    /// Whether blocks are on their way to the disk, which will free their memory.
+    pub fn is_writing(&self) -> bool {
+        self.log.lock().blocks.front().is_some_and(|block| block.stage != Stage::Open)
+    }
+
     /// Starts the I/O that is due and advances compaction. `has_waiters` if a request may wait for a read. Returns whether such
     /// requests should ask again.
     ///
@@ -126,10 +136,10 @@ impl SpillDriver {
         }
         io.start_writes(state, kernel);
         let can_create = io.start_creation(state, kernel);
-        let is_stuck = state.stats.is_failing || (state.lacks_segment && !can_create);
+        let is_stuck = state.stats.is_failing || state.cannot_grow || (state.lacks_segment && !can_create);
         state.space.set_compacting(io.core.0.into(), io.deletions > 0 || (io.compaction.is_some() && !is_stuck));
         self.log.has_work.store(is_compacting || io.compaction.as_ref().is_some_and(Compaction::is_new), Relaxed);
-        Ok(std::mem::take(&mut state.reads.has_news))
+        Ok(state.reads.take_news())
     }
 
     /// Call about ten times per second, and when another core is short of space.
@@ -187,7 +197,7 @@ impl SpillDriver {
             (Pending::Close, _) => {}
             (_, Ok(done)) => unreachable!("unexpected completion: {done:?}"),
         }
-        std::mem::take(&mut state.reads.has_news)
+        state.reads.take_news()
     }
 }
 

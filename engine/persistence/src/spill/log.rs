@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) spare: Option<u32>,
     /// An append was refused for lack of a segment.
     pub(super) lacks_segment: bool,
+    /// The disk limit has kept the last entry from extending its segment.
+    pub(super) cannot_grow: bool,
     /// A segment may have become empty or worth compacting.
     pub(super) needs_review: bool,
     /// Entries that are not known to be on disk. Only the last block can be open.
@@ -72,6 +74,7 @@ impl SpillLog {
             active: None,
             spare: None,
             lacks_segment: false,
+            cannot_grow: false,
             needs_review: false,
             blocks: VecDeque::new(),
             reads: Reads::default(),
@@ -226,7 +229,8 @@ impl State {
         let number = self.active?;
         let segment = self.segments.get_mut(&number).expect("the active segment exists");
         let growth = (segment.end + stored).next_multiple_of(segment.file.align_bytes).saturating_sub(segment.file_bytes);
-        if growth > 0 && !self.space.take(growth) {
+        self.cannot_grow = growth > 0 && !self.space.take(growth);
+        if self.cannot_grow {
             return None;
         }
         let location = Location { segment: number, offset: segment.end, len };

@@ -11,8 +11,6 @@ mod segment;
 mod slots;
 mod space;
 mod stats;
-#[cfg(test)]
-mod tests;
 
 pub use driver::SpillDriver;
 pub use log::SpillLog;

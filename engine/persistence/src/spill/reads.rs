@@ -5,8 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// What a read takes of its budget at least, which bounds their number.
 const CHARGE_BYTES_MIN: usize = 512;
-/// Periodic ticks after which a value that nobody has asked for again is dropped.
+/// Periodic ticks after which a value that has not been requested again is dropped.
 const IDLE_TICKS_MAX: u8 = 10;
+
+/// Waiters ask again once this fraction of the incomplete reads is done. Each asks for all its values, so doing it after every read
+/// would take quadratic time.
+const NEWS_DIVISOR: usize = 4;
 
 /// Names one read. An ID alone does not, because it may be released and reused while the read is in flight.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,8 +37,8 @@ pub(super) struct Reads {
     charged_bytes: [usize; 2],
     incomplete: usize,
     serial: u64,
-    /// A read has completed or was cancelled, so those who wait should ask again.
-    pub(super) has_news: bool,
+    /// Reads that have completed or were cancelled since [`Reads::take_news`] last returned `true`.
+    news: usize,
 }
 
 impl Reads {
@@ -79,7 +83,7 @@ impl Reads {
     /// Stores the result of a read that [is wanted](Reads::is_wanted).
     pub(super) fn complete(&mut self, id: ReadId, value: Vec<u8>) {
         self.reads.get_mut(&id.entry).expect("the read is wanted").value = Some(value);
-        (self.incomplete, self.has_news) = (self.incomplete - 1, true);
+        (self.incomplete, self.news) = (self.incomplete - 1, self.news + 1);
     }
 
     /// Takes an entry's value if it is here, and otherwise cancels its read.
@@ -87,7 +91,7 @@ impl Reads {
         let read = self.reads.remove(&entry)?;
         self.charged_bytes[read.reader as usize] -= read.charge_bytes;
         if read.value.is_none() {
-            (self.incomplete, self.has_news) = (self.incomplete - 1, true);
+            (self.incomplete, self.news) = (self.incomplete - 1, self.news + 1);
         }
         read.value
     }
@@ -99,7 +103,14 @@ impl Reads {
         }
     }
 
+    /// Whether those who wait should ask again.
+    pub(super) fn take_news(&mut self) -> bool {
+        self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0
+    }
+
     pub(super) fn tick(&mut self) {
+        // Waiters must ask again before their values count as idle.
+        self.news += self.incomplete;
         self.drop_values(|read| {
             read.idle_ticks += 1;
             read.idle_ticks > IDLE_TICKS_MAX
@@ -112,5 +123,22 @@ impl Reads {
             self.charged_bytes[read.reader as usize] -= if is_dropped { read.charge_bytes } else { 0 };
             !is_dropped
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiters_ask_again_a_logarithmic_number_of_times() {
+        let (mut reads, mut retries, mut has_news) = (Reads::default(), 0, false);
+        (0..10_000).for_each(|entry| assert!(reads.request(SpillId(entry), 1, Reader::Request, usize::MAX)));
+        while let Some(id) = reads.next_queued() {
+            reads.complete(id, Vec::new());
+            has_news = reads.take_news();
+            retries += usize::from(has_news);
+        }
+        assert!(has_news && retries < 50, "{retries}");
     }
 }

@@ -8,7 +8,7 @@ const SEGMENT_BYTES_MIN: u64 = config::settings::extended::DISK_LIMIT_PER_CORE_M
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const BLOCK_BYTES_MAX: u32 = 256 << 10;
 /// An entry is encrypted and copied in one step, so its size bounds the delay that clients see.
-const ENTRY_BYTES_MAX: u64 = 16 << 20;
+const ENTRY_BYTES_MAX: u32 = 16 << 20;
 
 /// The space of all spill logs of a server.
 pub struct SpillSpace {
@@ -38,10 +38,15 @@ impl SpillSpace {
             limit_bytes,
             segment_bytes,
             block_bytes: segment_bytes.min(BLOCK_BYTES_MAX),
-            entry_bytes_max: (limit_bytes / 64).min(ENTRY_BYTES_MAX) as u32,
+            entry_bytes_max: segment_bytes.min(ENTRY_BYTES_MAX),
             file_bytes: AtomicU64::new(0),
             accounts: (0..core_count).map(|_| Account::default()).collect(),
         }
+    }
+
+    /// The most files that can be open.
+    pub fn segments_max(&self) -> u64 {
+        self.limit_bytes / u64::from(self.segment_bytes)
     }
 
     /// What live entries may take. The remaining quarter bounds the work of compaction.
@@ -59,8 +64,9 @@ impl SpillSpace {
         self.file_bytes.load(Relaxed) + 2 * self.reserve_bytes() > self.limit_bytes
     }
 
+    /// Every core may be compacting, and extend its new segment by one entry.
     fn reserve_bytes(&self) -> u64 {
-        (self.accounts.len() as u64 + 1) * u64::from(self.segment_bytes) + u64::from(self.entry_bytes_max)
+        self.accounts.len() as u64 * u64::from(self.segment_bytes + self.entry_bytes_max) + u64::from(self.segment_bytes)
     }
 
     /// Takes space for a file, unless that would exceed the limit.

@@ -20,6 +20,7 @@ mod sql_process;
 use base::slot_map::CoreId;
 use clap::{CommandFactory, Parser, Subcommand};
 use config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
+use config::settings::extended::DISK_LIMIT;
 use config::settings::{Settings, addresses};
 use daemon::Daemon;
 use engine::memory::capacity_forecast;
@@ -29,6 +30,7 @@ use gateway_process::GatewayProcess;
 use netio::signals::{Signal, Signals};
 use netio::{Backend, Choice, Epoll, Options, Uring};
 use persistence::snapshot::AfterSave;
+use persistence::spill::SpillSpace;
 use reload::Reloader;
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -388,7 +390,8 @@ fn fit_ports(settings: &mut Settings) {
 fn fit_descriptors(settings: &mut Settings) {
     /// Descriptors per core for listeners, io_uring rings and eventfds.
     const RESERVED_PER_CORE: u64 = 32;
-    let own = RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1);
+    let spill_files = SpillSpace::new(DISK_LIMIT.get(settings), settings.cpus.len() as u16).segments_max();
+    let own = RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files;
     let wanted = u64::from(settings.clients_max) + own;
     match netio::placement::raise_descriptor_limit(wanted) {
         Ok(limit) if limit < wanted => {

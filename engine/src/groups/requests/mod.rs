@@ -179,10 +179,10 @@ impl GroupRequests {
 
 impl<K: Kernel> Context<'_, K> {
     /// Handles a request, and returns what remains to be done for it. `memory_bytes` is the memory use of all cores.
-    pub(crate) fn on_request(&mut self, request: GroupRequest, memory_bytes: u64) -> Option<(Action, Responder)> {
+    pub(crate) fn on_request(&mut self, request: GroupRequest, capacity: (u64, u64)) -> Option<(Action, Responder)> {
         let body = &request.body;
         let response = match request.service {
-            control::SERVICE => control::decode(body).and_then(|control| self.on_control(control, &request, memory_bytes)),
+            control::SERVICE => control::decode(body).and_then(|control| self.on_control(control, &request, capacity)),
             super::operations::SERVICE => super::operations::decode(body).and_then(|operation| self.on_operation(operation)),
             upgrade::SERVICE => control::decode(body).and_then(|upgrade| self.on_upgrade(upgrade)),
             REGISTRATION_SERVICE => {
@@ -202,10 +202,10 @@ impl<K: Kernel> Context<'_, K> {
         None
     }
 
-    fn on_control(&mut self, control: Control, request: &GroupRequest, memory_bytes: u64) -> Result<Response, CallError> {
+    fn on_control(&mut self, control: Control, request: &GroupRequest, capacity: (u64, u64)) -> Result<Response, CallError> {
         let responder = request.responder.clone();
         match control {
-            Control::Usage => responder.send(encoded(Ok(self.usage_from(request.partition, memory_bytes)))),
+            Control::Usage => responder.send(encoded(Ok(self.usage_from(request.partition, capacity)))),
             _ if !self.owns_system_records => return Err(CallError::Refused("this request is for core 0".to_owned())),
             Control::ReadMap => return encoded(self.authoritative_map()).map(Response::AfterCommit),
             Control::SwapMap(map) => return encoded(self.swap_map(map)).map(Response::AfterCommit),
@@ -239,10 +239,10 @@ impl<K: Kernel> Context<'_, K> {
         encoded(Ok(()))
     }
 
-    fn usage_from(&self, first: u16, used_bytes: u64) -> Usage {
+    fn usage_from(&self, first: u16, (used_bytes, bytes_max): (u64, u64)) -> Usage {
         let usages = (first..self.placement.partitions_of(self.id).end).map(|each| self.shard.partition_usage(PartitionId(each)));
         let partitions = usages.map(|usage| (usage.keys, usage.bytes)).collect();
-        Usage { used_bytes, bytes_max: self.settings.memory_bytes_max, partitions }
+        Usage { used_bytes, bytes_max, partitions }
     }
 
     /// Responds once everything that this core has logged is committed. After a demotion, the outcome is reported as unknown.

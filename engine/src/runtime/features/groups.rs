@@ -80,8 +80,9 @@ impl<K: Kernel> Core<K> {
         if request.service == moves::SERVICE {
             return self.on_move_request(request);
         }
-        let (memory_bytes, next) = (self.shared.memory_bytes(), self.placement.partitions_of(self.id).end);
-        let Some((action, responder)) = self.with_groups(|groups| groups.on_request(request, memory_bytes)) else { return };
+        let capacity = self.shared.spill.add_to((self.shared.memory_bytes(), self.executor.settings.memory_bytes_max));
+        let next = self.placement.partitions_of(self.id).end;
+        let Some((action, responder)) = self.with_groups(|groups| groups.on_request(request, capacity)) else { return };
         let outcome = match action {
             Action::Profile => {
                 let plain = || self.clients.iter().filter(|conn| may_ignore_redirects(conn));

@@ -28,6 +28,13 @@ impl Server for SharedState {
     }
 }
 
+/// A way to free memory in the background.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reclaim {
+    Evict,
+    Defragment,
+}
+
 impl<K: Kernel> Core<K> {
     /// Measures this core's overhead and applies the memory settings.
     pub(crate) fn share_memory(&mut self) {
@@ -57,7 +64,7 @@ impl<K: Kernel> Core<K> {
     fn balance_memory(&mut self) {
         let now = self.now_ms();
         self.executor.shard.sync_ledger(now);
-        if self.executor.shard.is_over_budget() && self.may_reclaim_memory() {
+        if self.executor.shard.is_over_budget() && self.may_reclaim_memory(Reclaim::Evict) {
             self.executor.has_room(now);
             self.run_key_hooks();
         }
@@ -67,9 +74,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether background work may change the shard, and evictions can be logged.
-    pub(crate) fn may_reclaim_memory(&self) -> bool {
+    pub(crate) fn may_reclaim_memory(&self, how: Reclaim) -> bool {
+        if self.is_loading() {
+            // Spilling leaves gaps between the records that stay, so it needs defragmentation during loading too.
+            return how == Reclaim::Defragment && self.spiller.is_some() && self.transfer.is_available();
+        }
         self.transfer.is_available()
-            && !self.is_loading()
             && !self.wal.is_closing()
             && self.clients.pause().is_none()
             && !self.shared.pending_pauses.is_held()
@@ -85,7 +95,7 @@ impl<K: Kernel> Core<K> {
         let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.executor.settings.memory_bytes_max };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
-        if !self.is_loading() {
+        if !self.is_loading() || self.spiller.is_some() {
             let shard = &mut self.executor.shard;
             self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
         }
@@ -108,7 +118,7 @@ impl<K: Kernel> Core<K> {
 
     #[inline]
     pub(crate) fn defragment(&mut self) {
-        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory() {
+        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory(Reclaim::Defragment) {
             self.memory.defrag.step(
                 &mut self.executor.shard,
                 &self.executor.settings.defrag,

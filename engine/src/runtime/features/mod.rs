@@ -3,7 +3,7 @@
 mod cluster;
 mod groups;
 mod indexes;
-mod memory;
+pub(crate) mod memory;
 mod migration;
 mod moves;
 mod namespaces;

@@ -112,7 +112,9 @@ impl<K: Kernel> Core<K> {
                 self.run_key_hooks();
             }
         }
-        let fits = import.check_memory(self.publish_memory_usage(), max, can_evict);
+        let memory = (self.publish_memory_usage(), max);
+        let (used, max) = if self.shared.spill.has_relief() { self.shared.spill.add_to(memory) } else { memory };
+        let fits = import.check_memory(used, max, can_evict);
         if let Some(clock_ms) = import.clock_ms.filter(|_| fits.is_ok()) {
             self.raise_clock(clock_ms);
         }

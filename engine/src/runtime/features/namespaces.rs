@@ -69,8 +69,8 @@ impl<K: Kernel> Core<K> {
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
         }
-        if let Some(spiller) = self.spiller.as_ref().filter(|_| erased.next == Cursor::default()) {
-            spiller.log().erase_deleted();
+        if let Some(spiller) = self.spiller.as_mut().filter(|_| erased.next == Cursor::default()) {
+            spiller.erase_deleted();
         }
         self.executor.depends = until;
         erased
@@ -92,6 +92,9 @@ impl<K: Kernel> Core<K> {
             }
         } else if has_stores {
             erasure.count(Tally::Left, 1);
+        }
+        if let Some(spiller) = self.spiller.as_mut().filter(|_| has_stores && next.is_empty()) {
+            spiller.erase_deleted();
         }
         StoresErased { next, counts: erasure.counts().to_vec() }.into_response()
     }

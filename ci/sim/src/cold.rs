@@ -1,0 +1,29 @@
+//! Runs any simulation with every value on disk: for one test with [`with_all_cold`], or for all with `COREWHEEL_SIM_COLD=1`.
+
+use config::settings::Settings;
+use std::cell::Cell;
+
+thread_local! {
+    static IS_ALL_COLD: Cell<bool> = Cell::new(std::env::var_os("COREWHEEL_SIM_COLD").is_some());
+}
+
+/// Calls `simulate`, whose servers spill every value if they have a data directory.
+pub fn with_all_cold<T>(simulate: impl FnOnce() -> T) -> T {
+    let before = IS_ALL_COLD.replace(true);
+    let result = simulate();
+    IS_ALL_COLD.set(before);
+    result
+}
+
+/// Sets `disk-limit`, which `CONFIG SET` cannot.
+pub fn set_disk_limit(settings: &mut Settings, bytes: u64) {
+    settings.inert.push(("disk-limit", bytes.to_string()));
+}
+
+/// Adapts the settings of a server that is about to start.
+pub(crate) fn configure(settings: &mut Settings) {
+    if IS_ALL_COLD.get() {
+        set_disk_limit(settings, 64 << 20);
+        settings.inert.push(("disk-spill-all", "yes".to_owned()));
+    }
+}

@@ -1,0 +1,257 @@
+//! A server with several times its memory in data, on a disk that is slow, full, failing or corrupting, and that loses power.
+
+use base::fault_injection::{SPILL_BUG, SpillBug};
+use netio::sim::{DiskOptions, Rng, SimOptions};
+use simulation::cold::{set_disk_limit, with_all_cold};
+use simulation::{Client, Recipe, Value, World};
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+const DATA_BYTES: u64 = 2 << 20;
+const DISK_BYTES: u64 = 16 << 20;
+const CLIENTS: usize = 4;
+/// With values of 6 KiB on average, the data takes half of the disk limit.
+const KEYS: u64 = 1400;
+
+/// A server, and the values that its clients must see. Client `n` uses the keys whose remainder is `n`.
+struct Run {
+    world: World,
+    rng: Rng,
+    clients: Vec<Client>,
+    values: BTreeMap<u64, Vec<u8>>,
+    memory_bytes: u64,
+    refused: usize,
+}
+
+/// A request and the key that it names.
+enum Request {
+    Get,
+    Set(Vec<u8>),
+    Append(Vec<u8>),
+    Delete,
+}
+
+impl Run {
+    fn new(seed: u64, durability: &str) -> Run {
+        let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
+        let mut recipe = Recipe { network, ..Recipe::new(seed, 1 + seed as u16 % 2) }.with_directory("/data").set("durability", durability);
+        set_disk_limit(&mut recipe.settings, DISK_BYTES);
+        let mut world = World::new(recipe);
+        world.recover();
+        let clients = (0..CLIENTS).map(|_| world.client()).collect();
+        let mut run = Run { world, rng: Rng::new(seed), clients, values: BTreeMap::new(), memory_bytes: 0, refused: 0 };
+        run.world.pass(Duration::from_millis(200));
+        run.memory_bytes = run.count("used_memory") + DATA_BYTES;
+        run.world.settings_mut().memory_bytes_max = run.memory_bytes;
+        run.world.ask(&mut run.clients[0], &format!("CONFIG SET maxmemory {}", run.memory_bytes));
+        run
+    }
+
+    fn count(&mut self, field: &str) -> u64 {
+        let Value::Bulk(text) = self.world.ask(&mut self.clients[0], "INFO") else { panic!("INFO failed") };
+        String::from_utf8_lossy(&text).lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()).expect(field)
+    }
+
+    fn set_disk(&self, options: DiskOptions) {
+        self.world.net.disk(0).set_options(options);
+    }
+
+    fn shard_bytes(&self) -> u64 {
+        self.world.cores.iter().map(|core| core.shard().used_bytes() as u64).sum()
+    }
+
+    /// Has every client send a pipeline of random requests, `count` times.
+    fn work(&mut self, count: usize) {
+        for _ in 0..count {
+            let mut requests = Vec::new();
+            for _ in 0..8 * CLIENTS {
+                let (key, mark, len) = (self.rng.below(KEYS), self.rng.bits().to_le_bytes(), 32 + self.rng.below(1500) as usize);
+                requests.push(match self.rng.below(16) {
+                    0..=7 => (key, Request::Set(mark.repeat(len))),
+                    8 => (key, Request::Append(mark.to_vec())),
+                    9 => (key, Request::Delete),
+                    _ => (key, Request::Get),
+                });
+            }
+            self.exchange(requests);
+        }
+    }
+
+    fn read_all(&mut self) {
+        (0..KEYS).step_by(100).for_each(|first| self.exchange((first..first + 100).map(|key| (key, Request::Get)).collect()));
+    }
+
+    fn exchange(&mut self, requests: Vec<(u64, Request)>) {
+        for (key, request) in &requests {
+            let (client, name) = (&mut self.clients[*key as usize % CLIENTS], key.to_string().into_bytes());
+            match request {
+                Request::Get => client.send_words(&[b"GET", &name]),
+                Request::Set(value) => client.send_words(&[b"SET", &name, value]),
+                Request::Append(value) => client.send_words(&[b"APPEND", &name, value]),
+                Request::Delete => client.send_words(&[b"DEL", &name]),
+            }
+        }
+        for (key, request) in requests {
+            match (request, self.world.reply(&mut self.clients[key as usize % CLIENTS])) {
+                (Request::Set(_) | Request::Append(_), Value::Error(error)) if error.starts_with("OOM") => self.refused += 1,
+                (_, Value::Error(error)) => panic!("{error}"),
+                (Request::Get, reply) => {
+                    let is_right = reply == self.values.get(&key).cloned().map_or(Value::NullBulk, Value::Bulk);
+                    assert!(is_right, "wrong value of key {key}; seed {}", self.world.seed);
+                }
+                (Request::Set(value), _) => _ = self.values.insert(key, value),
+                (Request::Append(value), _) => self.values.entry(key).or_default().extend(value),
+                (Request::Delete, _) => _ = self.values.remove(&key),
+            }
+        }
+    }
+
+    fn spill_files(&self) -> Vec<(std::path::PathBuf, u64)> {
+        self.world.net.disk(0).files().into_iter().filter(|(path, _)| path.starts_with("/data/spill")).collect()
+    }
+}
+
+fn seeds() -> impl Iterator<Item = u64> {
+    super::seeds().step_by(4).map(|seed| seed + seed / 4)
+}
+
+/// The message of the panic that `scenario` ends in.
+fn failure_of(scenario: impl FnOnce()) -> Option<String> {
+    let payload = catch_unwind(AssertUnwindSafe(scenario)).err()?;
+    Some(payload.downcast_ref::<String>().cloned().unwrap_or_default())
+}
+
+fn slow_disk(seed: u64) {
+    let mut run = Run::new(seed, "none");
+    run.set_disk(DiskOptions { slow_one_in: 20, slow_ns: 1_000_000..=80_000_000, ..DiskOptions::default() });
+    for _ in 0..400 {
+        run.work(1);
+        if run.rng.one_in(50) {
+            run.world.ask(&mut run.clients[0], "BGSAVE");
+        }
+        assert!(run.shard_bytes() < DATA_BYTES + DATA_BYTES / 4, "memory is over its limit; seed {seed}");
+        assert!(run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>() <= DISK_BYTES);
+    }
+    run.read_all();
+    assert_eq!((run.refused, run.count("evicted_keys")), (0, 0), "seed {seed}");
+    assert!(run.count("spill_compactions") > 0 && run.count("spill_blocking_reads") < run.count("spill_reads") / 20, "seed {seed}");
+}
+
+#[test]
+fn a_slow_disk_delays_writes_and_loses_nothing() {
+    seeds().for_each(slow_disk);
+}
+
+fn failing_disk(seed: u64, faults: DiskOptions) {
+    let mut run = Run::new(seed, "none");
+    run.work(20);
+    run.set_disk(faults);
+    run.work(120);
+    run.read_all();
+    assert!(run.count("spill_write_errors") > 0 && run.refused > 0, "seed {seed}");
+    run.set_disk(DiskOptions::default());
+    run.world.pass(Duration::from_secs(3));
+    run.refused = 0;
+    run.work(60);
+    run.read_all();
+    assert_eq!(run.refused, 0, "seed {seed}");
+}
+
+fn torn_writes(seed: u64) {
+    failing_disk(seed, DiskOptions { write_error_one_in: 4, ..DiskOptions::default() });
+}
+
+#[test]
+fn a_failing_or_full_disk_acts_like_maxmemory_until_it_recovers() {
+    for seed in seeds() {
+        torn_writes(seed);
+        failing_disk(seed, DiskOptions { capacity_bytes: 1 << 20, ..DiskOptions::default() });
+    }
+}
+
+fn flipped_bits(seed: u64) {
+    let mut run = Run::new(seed, "none");
+    run.work(60);
+    for (path, bytes) in run.spill_files() {
+        run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+    }
+    let failure = failure_of(|| run.read_all());
+    assert!(failure.as_ref().is_some_and(|why| why.contains("cannot read cold data")), "{failure:?}; seed {seed}");
+}
+
+#[test]
+fn a_flipped_bit_stops_the_server() {
+    seeds().for_each(flipped_bits);
+}
+
+#[test]
+fn a_misdirected_write_gives_no_wrong_value() {
+    for seed in seeds() {
+        let mut run = Run::new(seed, "none");
+        run.set_disk(DiskOptions { misdirect_one_in: 3, ..DiskOptions::default() });
+        let failure = failure_of(|| run.work(300));
+        assert!(failure.as_ref().is_some_and(|why| why.contains("cannot read cold data")), "{failure:?}; seed {seed}");
+    }
+}
+
+#[test]
+fn a_power_loss_during_compaction_loses_nothing() {
+    for seed in seeds() {
+        let mut run = Run::new(seed, "batch");
+        run.work(80);
+        run.world.ask(&mut run.clients[0], "SAVE");
+        run.work(40);
+        // This has all segments with deleted entries compacted.
+        run.world.ask(&mut run.clients[0], "NAMESPACE ERASE 0 absent");
+        run.world.pass(Duration::from_micros(500 + run.rng.below(2000)));
+        assert!(run.count("spill_unerased_segments") > 0, "seed {seed}");
+
+        run.world.cores.clear();
+        run.world.net.disk(0).lose_power();
+        run.world.restart(2 - seed as u16 % 2);
+        while !run.world.cores.iter().all(|core| core.is_serving()) {
+            run.world.pass(Duration::from_micros(100));
+            assert!(run.shard_bytes() < run.memory_bytes + DATA_BYTES / 2, "loading is over the memory limit; seed {seed}");
+        }
+        run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
+        run.read_all();
+        assert_eq!(run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>(), run.count("spill_file_bytes"), "seed {seed}");
+    }
+}
+
+/// A key expires while its value is being read, and another value gets its entry's ID.
+fn expiry_during_a_read(seed: u64) {
+    let mut world = with_all_cold(|| World::new(Recipe::new(seed, 1).with_directory("/data").set("durability", "none")));
+    world.recover();
+    let (mut reader, mut writer) = (world.client(), world.client());
+    world.ask(&mut writer, "SET a old PX 300");
+    world.pass(Duration::from_millis(150));
+    world.net.disk(0).set_options(DiskOptions { latency_ns: 900_000_000..=900_000_000, ..DiskOptions::default() });
+    reader.send("GET a");
+    world.pass(Duration::from_millis(300));
+    world.ask(&mut writer, "SET b new");
+    assert_eq!(world.ask(&mut writer, "GET b"), Value::Bulk(b"new".to_vec()), "seed {seed}");
+    assert_eq!(world.reply(&mut reader), Value::NullBulk, "seed {seed}");
+}
+
+#[test]
+fn a_read_of_a_deleted_value_is_discarded() {
+    seeds().for_each(expiry_during_a_read);
+}
+
+#[test]
+fn injected_spill_bugs_are_found() {
+    let bugs: [(SpillBug, fn(u64)); 5] = [
+        (SpillBug::ReadOutlivesEntry, expiry_during_a_read),
+        (SpillBug::CompactionRevivesEntry, slow_disk),
+        (SpillBug::DamageIgnored, flipped_bits),
+        (SpillBug::FailedWriteForgotten, torn_writes),
+        (SpillBug::WritesOutrunSpilling, slow_disk),
+    ];
+    for (bug, scenario) in bugs {
+        SPILL_BUG.set(Some(bug));
+        let failure = (1..=4).find_map(|seed| failure_of(|| scenario(seed)));
+        println!("{bug:?}: {}", failure.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
+    }
+}

@@ -1,1 +1,0 @@
-//! Tests of the spill log on a simulated disk.
