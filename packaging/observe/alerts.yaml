@@ -17,7 +17,7 @@ groups:
           summary: "{{ $labels.instance }} has been loading data for 15 minutes"
           description: "INFO persistence shows progress and the estimated time remaining."
       - alert: CorewheelMemoryNearlyFull
-        expr: corewheel_memory_used_bytes / corewheel_memory_max_bytes > 0.9
+        expr: corewheel_memory_used_bytes / corewheel_memory_max_bytes > 0.9 unless on (job, instance) corewheel_spill_capacity_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -38,12 +38,26 @@ groups:
           summary: "{{ $value }} namespaces of {{ $labels.instance }} have reached max-memory and refuse to add data"
           description: "NAMESPACE LIST shows them. Delete data, raise the quota or give the namespace an eviction policy."
       - alert: CorewheelMemoryFullSoon
-        expr: corewheel_memory_full_in_seconds < 14400 and on (job, instance) corewheel_memory_evicts == 0
+        expr: corewheel_memory_full_in_seconds < 14400 and on (job, instance) corewheel_memory_evicts == 0 unless on (job, instance) corewheel_spill_capacity_bytes
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} will run out of memory in {{ $value | humanizeDuration }}"
           description: "Eviction is off, so writes will fail with OOM. Inspect BIGKEYS, then raise maxmemory, set TTLs or set maxmemory-policy."
+      - alert: CorewheelColdDataNearlyFull
+        expr: corewheel_spill_live_bytes / corewheel_spill_capacity_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its space for cold data"
+          description: "This is normal for a cache with an eviction policy. Without one, writes will fail with OOM: raise disk-limit or delete data."
+      - alert: CorewheelColdDataFailing
+        expr: corewheel_spill_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot move cold data to disk"
+          description: "The node can only use its memory. The log names the error: free space in the data directory or replace the disk."
       - alert: CorewheelDiskFullSoon
         expr: corewheel_disk_full_in_seconds < 14400
         for: 15m
