@@ -116,7 +116,7 @@ class Counted:
 
 
 @contextlib.contextmanager
-def counted(binary: str, cores: int) -> Iterator[Counted]:
+def counted(binary: str, cores: int, extra: list[str]) -> Iterator[Counted]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     cpus = ",".join(map(str, sorted(os.sched_getaffinity(0))[:cores]))
@@ -126,7 +126,7 @@ def counted(binary: str, cores: int) -> Iterator[Counted]:
     with tempfile.TemporaryDirectory() as folder:
         valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/counts"]
         valgrind += ["--toggle-collect=*::periodic_tick", "--collect-atstart=yes", "--vgdb-poll=200"]
-        process = subprocess.Popen([*valgrind, binary, "server", *flags], stdout=subprocess.DEVNULL)
+        process = subprocess.Popen([*valgrind, binary, "server", *flags, *extra], stdout=subprocess.DEVNULL)
         try:
             server = Counted(process, port, folder)
             server.exchange(((array(b"SET", key, VALUE), OK) for key in KEYS), 100, len(KEYS) // 100)
@@ -136,10 +136,10 @@ def counted(binary: str, cores: int) -> Iterator[Counted]:
             process.wait()
 
 
-def measure(binary: str, baseline: dict[str, int]) -> dict[str, int]:
+def measure(binary: str, baseline: dict[str, int], extra: list[str]) -> dict[str, int]:
     counts = {}
     for cores, rows in ROWS.items():
-        with counted(binary, cores) as server:
+        with counted(binary, cores, extra) as server:
             for name, depth, batches in rows:
                 row, exchanges = f"{name}{depth}", server.prepare(name)
                 expected, tries = baseline.get(row, 0), [server.count(exchanges, depth, batches)]
@@ -155,12 +155,13 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--baseline", choices=["debug", "release"], help=f"the counts in {BASELINE.name} to compare with")
     parser.add_argument("--update", action="store_true", help="replace that baseline")
+    parser.add_argument("--flags", default="", help="further flags for the server")
     args = parser.parse_args()
     if args.update and not args.baseline:
         parser.error("--update needs --baseline")
     baselines = json.loads(BASELINE.read_text())
     baseline = baselines[args.baseline] if args.baseline and not args.update else {}
-    counts = measure(args.binary, baseline)
+    counts = measure(args.binary, baseline, args.flags.split())
     if args.update:
         BASELINE.write_text(json.dumps(baselines | {args.baseline: counts}, indent=2) + "\n")
     elif args.baseline and (risen := [row for row, count in counts.items() if count > baseline[row] * RISE_MAX]):
