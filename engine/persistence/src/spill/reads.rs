@@ -39,6 +39,8 @@ pub(super) struct Reads {
     serial: u64,
     /// Reads that have completed or were cancelled since [`Reads::take_news`] last returned `true`.
     news: usize,
+    /// It has done so since the last tick.
+    has_retried: bool,
 }
 
 impl Reads {
@@ -105,12 +107,16 @@ impl Reads {
 
     /// Whether those who wait should ask again.
     pub(super) fn take_news(&mut self) -> bool {
-        self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0
+        let is_due = self.news >= self.incomplete / NEWS_DIVISOR && std::mem::take(&mut self.news) > 0;
+        self.has_retried |= is_due;
+        is_due
     }
 
     pub(super) fn tick(&mut self) {
-        // Waiters must ask again before their values count as idle.
-        self.news += self.incomplete;
+        // A value is not idle while its waiter has had no reason to ask again.
+        if !std::mem::take(&mut self.has_retried) && self.incomplete > 0 {
+            return;
+        }
         self.drop_values(|read| {
             read.idle_ticks += 1;
             read.idle_ticks > IDLE_TICKS_MAX
