@@ -1,8 +1,8 @@
 //! The layout of the data directory.
 //!
 //! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest` · `c{core}.graph`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
-//! archived.
+//! `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in
+//! `.kept` are obsolete WAL files waiting to be archived.
 
 use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
 use std::fs::{self, File};
@@ -83,6 +83,11 @@ impl DataDir {
         self.log().join(opening_name(generation))
     }
 
+    /// The directory of the [spill logs](crate::spill).
+    pub fn spill(&self) -> PathBuf {
+        self.root.join("spill")
+    }
+
     /// The directory of all snapshots.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snap")
@@ -132,6 +137,11 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::rename(&aside, path)?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
+}
+
+/// The size of the files directly in `folder`. What cannot be read counts as empty.
+pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+    fs::read_dir(folder).into_iter().flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
 }
 
 /// `path` with the suffix of an incomplete file.

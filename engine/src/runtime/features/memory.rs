@@ -28,6 +28,13 @@ impl Server for SharedState {
     }
 }
 
+/// A way to free memory in the background.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reclaim {
+    Evict,
+    Defragment,
+}
+
 impl<K: Kernel> Core<K> {
     /// Measures this core's overhead and applies the memory settings.
     pub(crate) fn share_memory(&mut self) {
@@ -40,12 +47,13 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
         let Totals { client_bytes, replica_bytes, sending_bytes, .. } = self.clients.totals();
         let (connections, replicas) = (self.clients.table_bytes() + client_bytes, self.replication.waiting_bytes() + replica_bytes);
+        let spill_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().memory_bytes());
         MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
             // Output that the I/O backend is still sending is counted with its client.
             kernel: self.kernel.memory_bytes().saturating_sub(sending_bytes) as u64,
             lanes: self.mesh.memory_bytes() as u64,
-            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes()) as u64,
+            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes() + spill_bytes) as u64,
             backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
             replicas: replicas as u64,
         }
@@ -56,7 +64,7 @@ impl<K: Kernel> Core<K> {
     fn balance_memory(&mut self) {
         let now = self.now_ms();
         self.executor.shard.sync_ledger(now);
-        if self.executor.shard.is_over_budget() && self.may_reclaim_memory() {
+        if self.executor.shard.is_over_budget() && self.may_reclaim_memory(Reclaim::Evict) {
             self.executor.has_room(now);
             self.run_key_hooks();
         }
@@ -66,9 +74,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether background work may change the shard, and evictions can be logged.
-    pub(crate) fn may_reclaim_memory(&self) -> bool {
+    pub(crate) fn may_reclaim_memory(&self, how: Reclaim) -> bool {
+        if self.is_loading() {
+            // Spilling leaves gaps between the records that stay, so it needs defragmentation during loading too.
+            return how == Reclaim::Defragment && self.spiller.is_some() && self.transfer.is_available();
+        }
         self.transfer.is_available()
-            && !self.is_loading()
             && !self.wal.is_closing()
             && self.clients.pause().is_none()
             && !self.shared.pending_pauses.is_held()
@@ -84,7 +95,7 @@ impl<K: Kernel> Core<K> {
         let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.executor.settings.memory_bytes_max };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
-        if !self.is_loading() {
+        if !self.is_loading() || self.spiller.is_some() {
             let shard = &mut self.executor.shard;
             self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
         }
@@ -107,7 +118,7 @@ impl<K: Kernel> Core<K> {
 
     #[inline]
     pub(crate) fn defragment(&mut self) {
-        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory() {
+        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory(Reclaim::Defragment) {
             self.memory.defrag.step(
                 &mut self.executor.shard,
                 &self.executor.settings.defrag,

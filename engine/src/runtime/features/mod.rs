@@ -3,7 +3,7 @@
 mod cluster;
 mod groups;
 mod indexes;
-mod memory;
+pub(crate) mod memory;
 mod migration;
 mod moves;
 mod namespaces;
@@ -11,6 +11,7 @@ mod psync;
 mod pubsub;
 mod replica_set;
 mod scripting;
+pub(crate) mod spill;
 mod system;
 
 pub(super) use replica_set::member;
