@@ -129,6 +129,8 @@ def counted(binary: str, cores: int, extra: list[str]) -> Iterator[Counted]:
         process = subprocess.Popen([*valgrind, binary, "server", *flags, *extra], stdout=subprocess.DEVNULL)
         try:
             server = Counted(process, port, folder)
+            while server.info("loading"):
+                time.sleep(0.2)
             server.exchange(((array(b"SET", key, VALUE), OK) for key in KEYS), 100, len(KEYS) // 100)
             yield server
         finally:
