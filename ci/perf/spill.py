@@ -45,12 +45,13 @@ def limited(command: list[str], port: int, memory_bytes: int) -> Iterator[int]:
         enter = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs"), "taskset", "-c", str(CPUS[0])]
         with subprocess.Popen([*enter, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
-                wait_for("the server", lambda: socket.create_connection(("127.0.0.1", port)).close() or True)
+                wait_for("the server", lambda: socket.create_connection(("127.0.0.1", port))).close()
                 yield process.pid
             finally:
                 process.kill()
     finally:
-        wait_for("an empty cgroup", lambda: group.rmdir() or True)
+        wait_for("an empty cgroup", lambda: not (group / "cgroup.procs").read_text())
+        group.rmdir()
 
 
 class Bench:
