@@ -134,7 +134,7 @@ mod tests {
     fn the_limits_of_patterns_are_fixed() {
         let size = |text: String| Pattern::compile(text.as_bytes()).map(|pattern| pattern.size_kib);
         assert_eq!(
-            [30, 31, 126, 127, 1022, 1023].map(|count| size(format!("a{{{count}}}"))),
+            [28, 29, 124, 125, 1020, 1021].map(|count| size(format!("a{{{count}}}"))),
             [Some(1), Some(4), Some(4), Some(32), Some(32), None]
         );
         assert_eq!([16, 17].map(|count| size("(a)".repeat(count))), [Some(4), None]);
