@@ -10,6 +10,7 @@ use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
 use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::table::container_of;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::stores::{Access, KeyRange, ServiceCommand};
 use telemetry::redaction::{audited, without_tokens};
@@ -138,7 +139,7 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
     let mut ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
     if command.properties().has(Attribute::ReadsIndex)
-        && let Some(schema) = shared.catalog.get().resolve(request.db, args.get(1 + usize::from(command.full_name.contains('|'))))
+        && let Some(schema) = shared.catalog.get().resolve(request.db, args.get(1 + usize::from(container_of(request.command).is_some())))
     {
         ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
     }

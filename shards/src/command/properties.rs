@@ -138,6 +138,8 @@ pub enum Attribute {
     Appends,
     /// Its purpose is to remove a TTL, so a namespace's default TTL does not apply.
     Persists,
+    /// Deletes a search index, and with `DD` also its documents.
+    DropsIndex,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or replication. Aliases share an action.

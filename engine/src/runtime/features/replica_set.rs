@@ -96,7 +96,8 @@ impl<K: Kernel> Core<K> {
 
     /// Keeps a wrong system clock out of the entry clock, and returns a follower to one that was corrected.
     fn guard_clock(&mut self) {
-        self.limit_clock(self.raft().clock_ceiling_ms());
+        let ceiling_ms = self.raft().clock_ceiling_ms();
+        self.entry_clock.set_ceiling(ceiling_ms);
         if member!(self).must_rewind_clock(&self.kernel) {
             self.rewind_clock();
             self.executor.shard.rewind_expiry();

@@ -165,7 +165,8 @@ impl Clients {
         let settings = &executor.settings;
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         // It would run after the transaction's data commands, and so delete documents that were written after it.
-        let drops_documents = command.name == "ft.dropindex" && request.args().iter_from(2).any(|arg| arg.eq_ignore_ascii_case(b"DD"));
+        let drops_documents =
+            command.properties().has(Attribute::DropsIndex) && request.args().iter_from(2).any(|arg| arg.eq_ignore_ascii_case(b"DD"));
         if command.flags.has(Flags::NO_MULTI) || drops_documents {
             multi.is_aborted = true;
             reply.error("ERR Command not allowed inside a transaction");

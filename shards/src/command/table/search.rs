@@ -91,7 +91,7 @@ const COMMANDS: &[Row] = &[
         .about("7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT])
         .categories(&[Category::Dangerous])
-        .attributes(&[Attribute::Audited, Attribute::ReadsIndex])
+        .attributes(&[Attribute::Audited, Attribute::ReadsIndex, Attribute::DropsIndex])
         .databases(SELECTED_DATABASE)
         .says("name [DD]", "Deletes a search index, and with DD also its documents."),
     Row::new("ft.explain", -3, Engine)
