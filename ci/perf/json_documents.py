@@ -73,7 +73,7 @@ def measure_costs(binary: str) -> list[str]:
     """Prints a table, and returns the rows that are above a limit."""
     misses, costs = [], {}
     print("| Document | Size | Request | JSON | Hash | Ratio |\n| --- | --- | --- | ---: | ---: | ---: |")
-    with counted(binary, 1) as server:
+    with counted(binary, 1, []) as server:
         # Above this, a hash is a table. Searching a longer packed one would flatter the document.
         server.exchange(iter([(array(b"CONFIG", b"SET", b"hash-max-listpack-entries", b"128"), OK)]), 1, 1)
         for shape, (label, size) in itertools.product((flat, nested), SIZES.items()):
