@@ -19,7 +19,7 @@ pub enum SpillStep {
     More,
     /// The hand has finished a lap. With `spills_all`, it has passed all data.
     LapOver,
-    /// The log takes no more for now.
+    /// The log refused an append.
     Refused,
 }
 
