@@ -178,7 +178,7 @@ impl GroupRequests {
 }
 
 impl<K: Kernel> Context<'_, K> {
-    /// Handles a request, and returns what remains to be done for it. `memory_bytes` is the memory use of all cores.
+    /// Handles a request, and returns what remains to be done for it. `capacity` is the bytes in use on all cores, and their limit.
     pub(crate) fn on_request(&mut self, request: GroupRequest, capacity: (u64, u64)) -> Option<(Action, Responder)> {
         let body = &request.body;
         let response = match request.service {
