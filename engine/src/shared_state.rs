@@ -147,6 +147,7 @@ struct CoreCounters {
     has_sent_final_writes: AtomicBool,
     is_replica: AtomicBool,
     memory_bytes: AtomicU64,
+    /// The highest total of all cores that this one has seen.
     memory_bytes_peak: AtomicU64,
     client_bytes: AtomicU64,
     client_bytes_largest: AtomicU64,
@@ -324,9 +325,9 @@ impl SharedState {
         self.sum(|counters| &counters.memory_bytes)
     }
 
-    /// The sum of the cores' individual memory peaks.
+    /// The highest value of [`SharedState::memory_bytes`].
     pub fn memory_bytes_peak(&self) -> u64 {
-        self.sum(|counters| &counters.memory_bytes_peak)
+        self.cores.iter().map(|counters| counters.memory_bytes_peak.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
     /// Publishes a core's connection count.
@@ -353,8 +354,9 @@ impl SharedState {
     pub fn publish_memory(&self, core: CoreId, bytes: u64) -> u64 {
         let counters = self.counters(core);
         counters.memory_bytes.store(bytes, Ordering::Relaxed);
-        counters.memory_bytes_peak.fetch_max(bytes, Ordering::Relaxed);
-        self.memory_bytes()
+        let total = self.memory_bytes();
+        counters.memory_bytes_peak.fetch_max(total, Ordering::Relaxed);
+        total
     }
 
     /// Publishes the memory of a core's clients. Called only if client memory is limited.
@@ -449,5 +451,19 @@ impl Server for SharedState {
 
     fn follow_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.definitions().follow(stored, settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_peak_is_that_of_the_total() {
+        let shared = SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1);
+        for (core, bytes) in [(0, 100), (0, 10), (1, 95), (1, 20)] {
+            shared.publish_memory(CoreId(core), bytes);
+        }
+        assert_eq!((shared.memory_bytes(), shared.memory_bytes_peak()), (30, 105));
     }
 }
