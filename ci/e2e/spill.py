@@ -96,6 +96,20 @@ class Spill(unittest.TestCase):
         self.start(directory=self.dir.with_name("restored"))
         self.assertEqual(self.client.call("DEBUG", "DIGEST"), digest)
 
+    def test_compressed_files_load_within_memory(self) -> None:
+        self.start("--durability", "batch", "--set", "log-compression=zstd", disk="1gb")
+        count = 600
+        for index in range(count):
+            self.client.call("SET", index, bytes(DATA_BYTES // 80))
+        # The first restart replays the WAL, and the second loads a snapshot.
+        for _ in range(2):
+            self.server.kill()
+            self.server.start()
+            self.connect()
+            self.assertLess(self.count("used_memory_peak"), self.limit + DATA_BYTES)
+            self.assertEqual(self.client.call("DBSIZE"), count)
+            wait_for("the snapshot", lambda: self.client.call("SAVE") == b"OK")
+
     def test_versioned_keys_exceed_memory(self) -> None:
         self.start()
         self.run_all(["KV.PUT", f"key:{index:05}", value_of(index)] for index in range(KEYS))
@@ -119,7 +133,9 @@ class Spill(unittest.TestCase):
         accepted = self.fill().count(b"OK")
         self.assertGreater(accepted * VALUE_BYTES, 24 << 20)
         self.assertEqual(self.info()["spill_status"], "full")
-        self.assertRegex(self.client.call("SET", "another", value_of(0)), "^OOM")
+        # The buffers of the pipelines and of the last disk writes are freed meanwhile, which makes room for a few more values.
+        replies = (self.client.call("SET", f"more:{index}", value_of(index)) for index in range(KEYS - accepted))
+        self.assertRegex(str(next((reply for reply in replies if reply != b"OK"), None)), "^OOM")
         self.assert_values(range(3000))
         self.client.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         self.assertEqual(set(self.fill()), {b"OK"})

@@ -135,8 +135,9 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
+        // While data is loaded, read buffers and the cores' shares of memory change too quickly for the periodic tick.
         if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, mesh, now, .. } = self
-            && (SpillHost { kernel, executor, transfer, timers, memory, mesh, now: *now }).poll(spiller)?
+            && ((SpillHost { kernel, executor, transfer, timers, memory, mesh, now: *now }).poll(spiller)? || self.is_loading())
         {
             self.share_memory();
         }

@@ -19,6 +19,7 @@ mod member;
 mod plan;
 mod replay;
 mod report;
+mod slices;
 mod snapshot_load;
 mod system_records;
 

@@ -4,6 +4,7 @@ use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
 use super::log_scan::{Reader, ScanResult};
 use super::report::FAILED_ENTRY_ADVICE;
+use super::slices::load_slice;
 use crate::codec::DecodeError;
 use crate::server::ShardState;
 use crate::wal::scanner::{Visitor, WalScanner};
@@ -15,9 +16,6 @@ use shards::wal::{Entry, FRAME_HEADER_BYTES, FrameHeader, Generation, LogError, 
 use std::ops::Range;
 use std::sync::Arc;
 use telemetry::logging::UserData;
-
-/// Bytes replayed before yielding to the event loop: about a millisecond of work.
-const SLICE_BYTES: usize = 128 * 1024;
 
 /// The part of the data that one core recovers.
 pub(crate) struct ReplayScope {
@@ -85,11 +83,13 @@ impl ReplayScope {
             };
             while let Some((mut bytes, mut from)) = reading.next().await? {
                 while from < bytes.len() && current.wants_input() {
-                    let to = (from + SLICE_BYTES).min(bytes.len());
-                    let step = move |applier: &mut Applier<'_>| (scanner.feed(&bytes[from..to], applier), (scanner, bytes));
-                    (current, (scanner, bytes)) = current.run(reader, step).await;
+                    let step = move |Applier { replayer, shard }: &mut Applier<'_>| {
+                        let (fed, len) =
+                            load_slice(&bytes[from..], shard, |piece, shard| scanner.feed(piece, &mut Applier { replayer, shard }));
+                        (fed, (scanner, bytes, from + len))
+                    };
+                    (current, (scanner, bytes, from)) = current.run(reader, step).await;
                     current.publish(loading);
-                    from = to;
                 }
                 reading.chunks.recycle(bytes);
                 if !current.wants_input() {

@@ -5,16 +5,13 @@ use super::coordination::RecoveryState;
 use super::error::RecoveryError;
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
+use super::slices::load_slice;
 use crate::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
 use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name};
 use shards::{Db, Key, PartitionId, Shard};
-use std::ops::Range;
 use std::path::Path;
-
-/// Bytes loaded before yielding to the event loop.
-const SLICE_BYTES: usize = 128 * 1024;
 
 /// The bucket prefetch distance, in records.
 const AHEAD: usize = 32;
@@ -113,10 +110,8 @@ impl ReplayScope {
             };
             let Some(mut bytes) = next else { break };
             while from < bytes.len() && loader.wants_input() {
-                let to = (from + SLICE_BYTES).min(bytes.len());
-                (loader, bytes) = reader.ctx.with_shard(move |state| loader.feed(bytes, from..to, state.shard)).await;
+                (loader, bytes, from) = reader.ctx.with_shard(move |state| loader.feed(bytes, from, state.shard)).await;
                 loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
-                from = to;
             }
             from = 0;
             chunks.recycle(bytes);
@@ -140,13 +135,16 @@ impl SnapshotLoader {
         self.error.is_none() && self.left > 0
     }
 
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, shard: &mut Shard) -> (SnapshotLoader, Aligned) {
+    /// Loads the slice that starts at `from`, and also returns its end.
+    fn feed(mut self, bytes: Aligned, from: usize, shard: &mut Shard) -> (SnapshotLoader, Aligned, usize) {
         let mut blocks = self.blocks.take().expect("put back below");
         let mut decoder = self.decoder.take().expect("put back below");
-        let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut decoder, shard));
+        let (fed, len) = load_slice(&bytes[from..], shard, |piece, shard| {
+            blocks.feed(piece, &mut |header, stored| self.take(header, stored, &mut decoder, shard))
+        });
         (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
         self.error = fed.err();
-        (self, bytes)
+        (self, bytes, from + len)
     }
 
     fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, shard: &mut Shard) -> Result<(), LogError> {
