@@ -9,6 +9,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.coordination import call, connect, server
+from e2e.format_versions import unpack
 from e2e.system_records import COREWHEEL
 from judge import resp
 from judge.replica_set import ReplicaSet, wait_for
@@ -162,6 +163,29 @@ class Vectors(unittest.TestCase):
         wait_for("the third file to go", lambda: not third.exists())
         call(client, "FLUSHALL")
         wait_for("all files to go", lambda: not list(self.dir.glob("*.graph*")))
+
+    def test_a_failed_save_is_repeated_and_unfinished_files_are_removed(self) -> None:
+        client = self.connect(cores=1)
+        own, leftover = self.dir / "c0.graph.tmp", self.dir / "c5.graph.tmp"
+        (own / "obstacle").mkdir(parents=True)
+        leftover.touch()
+        call(client, create(32))
+        fill(client, range(20))
+        wait_for("three attempts", lambda: self.server.log().count("cannot save the vector graphs") >= 3)
+        own.rename(self.root / "moved")
+        wait_for("the file", lambda: [file.name for file in self.dir.glob("*.graph*")] == ["c0.graph"])
+
+    def test_the_fixture_has_its_links_and_words(self) -> None:
+        unpack("formats/v4-search.tar.xz", self.root)
+        client = self.connect()
+        wait_until_linked(client)
+        self.assertEqual(repr(narrow_results(client)), (self.root / "nearest.txt").read_text())
+        self.assertNotIn("rebuilding", self.server.log())
+        for db in (1, 2):
+            call(client, f"SELECT {db}")
+            self.assertEqual(call(client, "FT.SEARCH shop boot NOCONTENT"), [1, b"item:1"])
+            self.assertEqual(call(client, "FT.DICTDUMP own"), [b"shoal"])
+            self.assertEqual(call(client, "FT.SUGGET hints sh WITHPAYLOADS"), [b"shop", b"p", b"shoe", None])
 
     def test_a_member_keeps_its_links(self) -> None:
         with ReplicaSet(COREWHEEL, 1) as members:
