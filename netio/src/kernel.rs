@@ -257,6 +257,13 @@ pub trait Kernel: 'static {
     /// transfer or a rename across directories.
     fn file(&mut self, token: u64, request: FileRequest);
 
+    /// Like a [`FileRequest::Rename`] that keeps the old name, may cross directories, and fails if `to` exists. Returns `false`, and no
+    /// event follows, if the backend has no hard links.
+    #[doc(hidden)]
+    fn link_file(&mut self, _token: u64, _from: std::path::PathBuf, _to: std::path::PathBuf) -> bool {
+        false
+    }
+
     /// A handle for blocking reads, which keeps the file open. `None` if the file is not open.
     #[doc(hidden)]
     fn blocking_file(&self, _file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {

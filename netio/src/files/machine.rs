@@ -21,7 +21,7 @@ const ZEROS_BYTES: usize = 1 << 20;
 pub(super) struct Locks(Vec<File>);
 
 /// Executes a request. `file` is the open file that it targets.
-pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut Locks) -> Result<Completion, FileFailure> {
+pub(super) fn perform(request: FileRequest, is_link: bool, file: Option<&OpenFile>, locks: &mut Locks) -> Result<Completion, FileFailure> {
     let target = || file.expect("the backend resolved the file handle");
     let done = match request {
         FileRequest::OpenRead { path, direct } => return open_read(&path, direct).map(Completion::Opened),
@@ -39,6 +39,10 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
             FileDone::Truncated
         }
         FileRequest::Close { .. } => FileDone::Closed,
+        FileRequest::Rename { from, to } if is_link => {
+            fs::hard_link(&from, &to).map_err(|cause| FileFailure::new("link", &from, cause))?;
+            FileDone::Renamed
+        }
         FileRequest::Rename { from, to } => {
             fs::rename(&from, &to).map_err(|cause| FileFailure::new("rename", &from, cause))?;
             FileDone::Renamed

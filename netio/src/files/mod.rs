@@ -44,7 +44,18 @@ impl Files {
 
     /// Submits a request to the thread. Immediate failures are appended to `ready`.
     pub(crate) fn begin(&mut self, token: u64, request: FileRequest, ready: &mut Vec<Event>) {
-        let Some(job) = self.admit(token, request, ready) else { return };
+        if let Some(job) = self.admit(token, request, ready) {
+            self.submit(job, ready);
+        }
+    }
+
+    /// Like [`Files::begin`], for a hard link.
+    pub(crate) fn link(&mut self, token: u64, from: PathBuf, to: PathBuf, ready: &mut Vec<Event>) {
+        self.in_flight += 1;
+        self.submit(Job { token, request: FileRequest::Rename { from, to }, file: None, is_link: true }, ready);
+    }
+
+    fn submit(&mut self, job: Job, ready: &mut Vec<Event>) {
         if self.worker.is_none() {
             match Worker::start(Arc::clone(&self.wake_backend)) {
                 Ok(worker) => self.worker = Some(worker),
@@ -76,7 +87,7 @@ impl Files {
         assert!(self.in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
         self.in_flight += 1;
         self.buffer_bytes += request.buffer_bytes();
-        Some(Job { token, request, file })
+        Some(Job { token, request, file, is_link: false })
     }
 
     /// Reports the result of an admitted request.

@@ -26,6 +26,8 @@ pub(crate) struct Job {
     pub(crate) token: u64,
     pub(crate) request: FileRequest,
     pub(crate) file: Option<Arc<OpenFile>>,
+    /// The rename stands for a hard link, which the released [`FileRequest`] cannot express.
+    pub(crate) is_link: bool,
 }
 
 /// The result of a [`Job`].
@@ -85,9 +87,9 @@ impl Drop for Worker {
 
 fn work(inbox: &Receiver<Job>, outbox: &Finished, wake_backend: &dyn Fn()) {
     let mut locks = Locks::default();
-    while let Ok(Job { token, request, file }) = inbox.recv() {
+    while let Ok(Job { token, request, file, is_link }) = inbox.recv() {
         let buffer_bytes = request.buffer_bytes();
-        let outcome = perform(request, file.as_deref(), &mut locks);
+        let outcome = perform(request, is_link, file.as_deref(), &mut locks);
         // Drop before reporting, so that the file is closed by the time `Closed` is delivered.
         drop(file);
         let mut queue = outbox.queue.lock().unwrap_or_else(PoisonError::into_inner);

@@ -339,7 +339,14 @@ impl Kernel for Sim {
         assert!(self.files_in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
         self.files_in_flight += 1;
         self.file_buffer_bytes += request.buffer_bytes();
-        self.net.borrow_mut().begin_file(self.core, Job { core: self.core, token, begun: 0, request, handle });
+        self.net.borrow_mut().begin_file(self.core, Job { core: self.core, token, begun: 0, request, handle, is_link: false });
+    }
+
+    fn link_file(&mut self, token: u64, from: std::path::PathBuf, to: std::path::PathBuf) -> bool {
+        self.files_in_flight += 1;
+        let job = Job { core: self.core, token, begun: 0, request: FileRequest::Rename { from, to }, handle: None, is_link: true };
+        self.net.borrow_mut().begin_file(self.core, job);
+        true
     }
 
     fn blocking_file(&self, file: FileId) -> Option<Arc<dyn crate::BlockingFile>> {

@@ -741,6 +741,11 @@ impl Kernel for Uring {
         }
     }
 
+    fn link_file(&mut self, token: u64, from: std::path::PathBuf, to: std::path::PathBuf) -> bool {
+        self.files.link(token, from, to, &mut self.ready);
+        true
+    }
+
     fn blocking_file(&self, file: crate::FileId) -> Option<std::sync::Arc<dyn crate::BlockingFile>> {
         self.files.blocking_file(file)
     }

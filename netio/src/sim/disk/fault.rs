@@ -84,13 +84,12 @@ impl Disk {
 
     /// Resolves a request interrupted by a process kill or power loss: it may or may not take effect, and a write may be torn.
     pub(super) fn abandon(&mut self, job: Job) {
-        let Job { core, begun, request, handle, .. } = job;
-        match (request, handle) {
-            (FileRequest::Write { at, buffer, .. }, Some(handle)) => self.tear(&handle, at as usize, &buffer),
-            (request, handle) => {
+        match (&job.request, &job.handle) {
+            (FileRequest::Write { at, buffer, .. }, Some(handle)) => self.tear(handle, *at as usize, buffer),
+            _ => {
                 if self.rng.one_in(2) {
                     // The requester is gone, so the result is discarded.
-                    let _ = self.perform(core, begun, request, handle.as_ref());
+                    let _ = self.perform(job);
                 }
             }
         }

@@ -69,6 +69,8 @@ pub(super) struct Job {
     pub(super) begun: u64,
     pub(super) request: FileRequest,
     pub(super) handle: Option<Handle>,
+    /// The rename stands for a hard link.
+    pub(super) is_link: bool,
 }
 
 /// The result of a [`Job`].
@@ -189,8 +191,7 @@ impl SimDisk {
             disk.halted.push(job);
             return None;
         }
-        let Job { core, token, begun, request, handle } = job;
-        let outcome = disk.perform(core, begun, request, handle.as_ref());
+        let (token, outcome) = (job.token, disk.perform(job));
         disk.inject_bit_rot();
         Some(Performed { token, outcome })
     }
@@ -208,14 +209,14 @@ impl SimDisk {
 }
 
 impl Disk {
-    fn perform(&mut self, core: usize, begun: u64, request: FileRequest, handle: Option<&Handle>) -> Result<Completion, FileFailure> {
+    fn perform(&mut self, Job { core, begun, request, handle, is_link, .. }: Job) -> Result<Completion, FileFailure> {
         self.clock += 1;
         let now = self.clock;
         let failed = |step, path: &Path| {
             let path = path.to_owned();
             move |cause| FileFailure { step, path: Some(path), cause, buffer: None }
         };
-        let target = || handle.expect("the backend resolved the file handle");
+        let target = || handle.as_ref().expect("the backend resolved the file handle");
         let done = match request {
             FileRequest::OpenRead { path, .. } => return self.open(&path).map(Completion::Opened).map_err(failed("open", &path)),
             FileRequest::Create { path, bytes } => return self.create(&path, bytes as usize, now).map(Completion::Opened),
@@ -242,6 +243,10 @@ impl Disk {
                 FileDone::Truncated
             }
             FileRequest::Close { .. } => FileDone::Closed,
+            FileRequest::Rename { from, to } if is_link => {
+                self.check_space(1).and_then(|()| self.tree.link(&from, &to, now)).map_err(failed("link", &from))?;
+                FileDone::Renamed
+            }
             FileRequest::Rename { from, to } => {
                 self.tree.rename(&from, &to, now).map_err(failed("rename", &from))?;
                 FileDone::Renamed

@@ -138,6 +138,16 @@ impl Tree {
         Ok(())
     }
 
+    pub(super) fn link(&mut self, from: &Path, to: &Path, now: u64) -> io::Result<()> {
+        let (node, _) = self.file_at(from)?;
+        let (directory, name) = self.parent_and_name(to)?;
+        if directory.names().contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        directory.put(name, node, now);
+        Ok(())
+    }
+
     pub(super) fn unlink(&mut self, path: &Path, now: u64) -> io::Result<()> {
         let node = self.find(path)?;
         if matches!(&self.nodes[&node], Node::Directory(directory) if !directory.names().is_empty()) {
