@@ -83,7 +83,7 @@ class Spill(unittest.TestCase):
         digest = self.client.call("DEBUG", "DIGEST")
         store = self.dir.with_name("store")
         self.assertEqual(self.tool("backup", "create", "--dir", self.dir, "--to", store).returncode, 0)
-        self.assertEqual(list(store.rglob("*.spill*")), [])
+        self.assertEqual(list(store.rglob("spill")), [])
 
         self.server.kill()
         wait_for("an intact directory", lambda: self.tool("check", self.dir).returncode in (0, 1))

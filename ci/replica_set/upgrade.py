@@ -16,7 +16,7 @@ from judge.replica_set import Node, ReplicaSet, wait_for
 from judge.resp import Error
 from judge.sharded import ShardedCluster
 
-OLD_LEVEL, NEW_LEVEL = 3, 4
+OLD_LEVEL, NEW_LEVEL = 3, 5
 Call = Callable[..., Any]
 # A write of each subsystem, and the read that shows it. `$n` is the number of the round.
 WORKLOAD: list[tuple[str, str, object]] = [
@@ -180,6 +180,27 @@ def replica_set(old: str, new: str) -> None:
         assert group.call("FT.SEARCH", "docs", "text1", "NOCONTENT") == [1, b"doc:1"]
 
 
+def cold_data(old: str, new: str) -> None:
+    """A leader with `disk-limit` sends full snapshots while a member may run the old release."""
+    with ReplicaSet(old, 1) as group, under_load(group.call) as load:
+        [leader] = group.nodes
+        leader.flags += ["--disk-limit", "64mb", "--disk-spill-all", "yes"]
+        restart(group, leader, new)
+        load.advance()
+        leader.call("SAVE")
+        for _ in range(3):
+            load.advance()
+        follower = group.add()
+        group.wait_healthy()
+        group.verify()
+        assert {path.suffix for path in follower.dir.glob("raft/snap-*/*")} == {".snap", ""}
+        restart(group, follower, new)
+        finalize(new, leader, 0, "--yes")
+        wait_level(group.nodes, NEW_LEVEL)
+        leader.call("SAVE")
+        assert list(leader.dir.glob("snap/*/*.spill"))
+
+
 def check_replacement_is_refused(cluster: ShardedCluster, name: str) -> None:
     replacement = cluster.create_group(name, 1)
     [lost], [waiting] = cluster.groups[name].nodes, replacement.nodes
@@ -224,7 +245,7 @@ def main() -> None:
     parser.add_argument("--old", required=True, type=Path, help="the last release's binary")
     parser.add_argument("--new", required=True, type=Path)
     arguments = parser.parse_args()
-    for case in (replica_set, sharded):
+    for case in (replica_set, cold_data, sharded):
         print(case.__name__, flush=True)
         case(str(arguments.old.resolve()), str(arguments.new.resolve()))
 

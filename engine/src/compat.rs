@@ -2,6 +2,7 @@
 
 #![allow(missing_docs)]
 
+mod file_owner;
 pub(crate) mod in_capacity_forecast;
 pub(crate) mod in_forward;
 pub(crate) mod moved;
@@ -119,7 +120,8 @@ pub mod loan {
 }
 
 pub mod log {
-    pub use ::persistence::wal::{FileOwner, LogCounts};
+    pub use crate::compat::file_owner::FileOwner;
+    pub use ::persistence::wal::LogCounts;
 }
 
 pub mod logging {

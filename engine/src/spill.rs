@@ -9,7 +9,7 @@ use config::settings::Settings;
 use config::settings::extended::{DISK_LIMIT, DISK_SPILL_ALL};
 use netio::{Kernel, MonotonicNs, Now};
 use persistence::data_dir::DataDir;
-use persistence::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats};
+use persistence::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats, snapshot_only_bytes};
 use persistence::task::Outcome;
 use shards::Shard;
 use shards::cold::{SpillOptions, SpillPlan, SpillStep};
@@ -48,7 +48,6 @@ struct Account {
     can_spill: AtomicBool,
     /// Its shard is transferred. Nothing may wait for it to spill, because the transaction that has it may be waiting too.
     is_away: AtomicBool,
-    is_erasing: AtomicBool,
     promotions: AtomicU64,
     write_stalls: AtomicU64,
 }
@@ -59,6 +58,8 @@ pub(crate) struct SpillReport {
     pub(crate) logs: SpillStats,
     pub(crate) limit_bytes: u64,
     pub(crate) live_bytes_max: u64,
+    /// The size of the segments that only snapshots keep.
+    pub(crate) snapshot_bytes: u64,
     pub(crate) promotions: u64,
     /// How often a core has made writes wait for spilling.
     pub(crate) write_stalls: u64,
@@ -77,8 +78,6 @@ pub(crate) struct Spiller {
     planned_bytes: usize,
     /// At the last plan, spilling could free no more memory.
     was_exhausted: bool,
-    /// An erasure waits for the entries of its data to be released.
-    is_erasing: bool,
     /// Some request waits for memory.
     has_stalled_writes: bool,
     due: Option<MonotonicNs>,
@@ -140,12 +139,11 @@ impl SharedSpill {
         let mut report =
             SpillReport { limit_bytes: shared.space.limit_bytes, live_bytes_max: shared.space.live_bytes_max(), ..SpillReport::default() };
         for account in &shared.accounts {
-            let is_erasing = account.is_erasing.load(Relaxed);
             report.logs.merge(&account.log.stats());
-            report.logs.unerased_segments += u64::from(is_erasing);
             report.promotions += account.promotions.load(Relaxed);
             report.write_stalls += account.write_stalls.load(Relaxed);
         }
+        report.snapshot_bytes = snapshot_only_bytes(&shared.space, shared.accounts.iter().map(|account| &*account.log));
         Some(report)
     }
 }
@@ -165,12 +163,11 @@ impl Spiller {
         let budget_bytes = budget_bytes.clamp(READ_BUDGET_BYTES_MIN, READ_BUDGET_BYTES_MAX) as usize;
         let shared = shared.0.get_or_init(|| {
             let space = Arc::new(SpillSpace::new(limit_bytes, core_count));
-            let account = |_| Account {
-                log: Arc::new(SpillLog::new(space.clone(), budget_bytes)),
+            let account = |core| Account {
+                log: Arc::new(SpillLog::new(space.clone(), core, budget_bytes)),
                 used_bytes: AtomicUsize::new(0),
                 can_spill: AtomicBool::new(true),
                 is_away: AtomicBool::new(false),
-                is_erasing: AtomicBool::new(false),
                 promotions: AtomicU64::new(0),
                 write_stalls: AtomicU64::new(0),
             };
@@ -187,7 +184,6 @@ impl Spiller {
             laps_left: 0,
             planned_bytes: usize::MAX,
             was_exhausted: false,
-            is_erasing: false,
             has_stalled_writes: false,
             due: None,
             search_next: MonotonicNs(0),
@@ -218,14 +214,8 @@ impl Spiller {
     }
 
     /// Takes the completion of a file request. Returns whether waiting requests should be tried again.
-    pub(crate) fn take_file(&mut self, kernel: &mut impl Kernel, token: u64, outcome: Outcome) -> bool {
-        self.driver.take_file(kernel, token, outcome)
-    }
-
-    /// Has all data that is deleted by now removed from the disk.
-    pub(crate) fn erase_deleted(&mut self) {
-        self.set_erasing(true);
-        self.driver.review();
+    pub(crate) fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
+        self.driver.take_file(kernel, number, outcome)
     }
 
     /// Call on the periodic tick.
@@ -249,9 +239,8 @@ impl Spiller {
         self.account().is_away.store(shard.is_none(), Relaxed);
         if let Some(shard) = &mut shard {
             shard.drop_cold_copies();
-            if self.is_erasing && !shard.retains_deleted_entries() {
-                self.log().erase_deleted();
-                self.set_erasing(false);
+            if !shard.retains_deleted_entries() {
+                self.log().begin_requested_erasure();
             }
             actions.wakes_other_cores = self.free_memory(shard, &cx) && cx.now.monotonic >= self.wake_next;
             if actions.wakes_other_cores {
@@ -344,11 +333,6 @@ impl Spiller {
         let own_bytes = shard.used_bytes() + cx.overhead_bytes;
         self.account().used_bytes.store(own_bytes, Relaxed);
         (own_bytes, self.shared.accounts.iter().map(|account| account.used_bytes.load(Relaxed)).sum())
-    }
-
-    fn set_erasing(&mut self, is_erasing: bool) {
-        self.is_erasing = is_erasing;
-        self.account().is_erasing.store(is_erasing, Relaxed);
     }
 
     fn poll_by(&mut self, at_ns: u64) {

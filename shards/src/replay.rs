@@ -88,6 +88,10 @@ impl Shard {
         if entry.db == LIBRARIES {
             return self.replay_library(entry, partitions);
         }
+        if entry.is_erasure() {
+            self.spill_log().filter(|_| (0..PARTITION_COUNT).any(partitions)).inspect(|log| log.request_erasure());
+            return Ok(());
+        }
         if entry.db.0 >= self.db_count() {
             return Err(refused(format!(
                 "entry for database {}, but only {} are configured: set `databases` to its previous value",

@@ -104,6 +104,22 @@ pub enum SpillBug {
     FailedWriteForgotten,
     /// Writes and recovery do not wait for spilling.
     WritesOutrunSpilling,
+    /// A snapshot refers to a segment that was not synced.
+    SegmentNotSynced,
+    /// A snapshot refers to a segment that was not read back.
+    SegmentNotVerified,
+    /// A snapshot refers to a segment that it could not link.
+    LinkFailureIgnored,
+    /// A snapshot links a segment that is still being written.
+    OpenSegmentLinked,
+    /// A snapshot links a segment with erased data.
+    ErasedSegmentLinked,
+    /// A snapshot is loaded although one of its segments is truncated.
+    TruncatedSegmentAdopted,
+    /// A segment is compacted or deleted before all its entries are loaded.
+    LoadingSegmentFreed,
+    /// Recovery skips a snapshot with a damaged segment although the WAL lacks its data.
+    FallbackLosesUnloggedData,
 }
 
 /// Whether this fault is in place on this thread.

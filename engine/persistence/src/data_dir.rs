@@ -4,7 +4,7 @@
 //! `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in
 //! `.kept` are obsolete WAL files waiting to be archived.
 
-use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
+use shards::wal::{Generation, LinkedSegment, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -139,9 +139,11 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// The size of the files directly in `folder`. What cannot be read counts as empty.
+/// The size of the files directly in `folder`, without spill segments. What cannot be read counts as empty.
 pub(crate) fn folder_bytes(folder: &Path) -> u64 {
-    fs::read_dir(folder).into_iter().flatten().filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    let loaded = files.filter(|file| LinkedSegment::of_name(&file.file_name().to_string_lossy()).is_none());
+    loaded.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
 
 /// `path` with the suffix of an incomplete file.

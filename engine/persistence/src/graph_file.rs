@@ -21,8 +21,6 @@ use std::rc::Rc;
 
 const FORMAT: &[u8] = b"CWGRAPH1";
 const END: &[u8] = b"END";
-/// Request numbers start above those of the snapshot coordinator, whose [`FileOwner`] they share.
-const NUMBER_FIRST: u64 = 1 << 55;
 /// Bytes that are verified and decrypted at a time.
 const SLICE_BYTES: usize = 32 << 10;
 
@@ -96,7 +94,7 @@ impl GraphFile {
     fn start<F: Future<Output = Ended> + 'static>(&mut self, steps: impl FnOnce(TaskContext) -> F) {
         assert!(self.task.is_none(), "the previous operation has ended");
         self.tasks += 1;
-        self.task = Some(Task::new(FileOwner::Keeper, steps).numbered_from(NUMBER_FIRST | ((self.tasks << 32) % NUMBER_FIRST)));
+        self.task = Some(Task::new(FileOwner::Graph, steps).numbered_from((self.tasks % (1 << 24)) << 32));
     }
 
     /// Passes the next block that was read to `take`, which returns false to see it again later.
@@ -120,11 +118,6 @@ impl GraphFile {
         if let Some(task) = &mut self.task {
             task.take(number, outcome);
         }
-    }
-
-    /// Whether a request of [`FileOwner::Keeper`] is for a graph file.
-    pub fn owns(number: u64) -> bool {
-        number >= NUMBER_FIRST
     }
 
     /// Whether an operation can continue without waiting for the disk.

@@ -9,13 +9,14 @@ use crate::data_dir::{kept, unfinished};
 use crate::server::ShardState;
 use crate::wal::FileOwner;
 use netio::file::{FILE_ALIGN_BYTES, Listed};
-use netio::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel};
+use netio::{Aligned, BlockingFile, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::Future;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 /// How a file request ended.
@@ -45,7 +46,7 @@ pub struct TaskContext(Rc<RefCell<State>>);
 
 struct State {
     /// Requests not yet submitted.
-    requests: Vec<(u64, FileRequest)>,
+    requests: Vec<(u64, Request)>,
     /// Requests in flight or with an unread result. Abandoned requests are removed.
     answers: HashMap<u64, Option<Outcome>>,
     number_next: u64,
@@ -53,6 +54,14 @@ struct State {
     rest: Rest,
     now_ms: u64,
     read_only: bool,
+    /// A call of [`Kernel::blocking_file`], and its result.
+    blocking_wanted: Option<FileId>,
+    blocking: Option<Arc<dyn BlockingFile>>,
+}
+
+enum Request {
+    File(FileRequest),
+    Link { from: PathBuf, to: PathBuf },
 }
 
 /// A running task.
@@ -74,6 +83,8 @@ impl<T> Task<T> {
             rest: Rest::Turn,
             now_ms: 0,
             read_only: false,
+            blocking_wanted: None,
+            blocking: None,
         };
         let ctx = TaskContext(Rc::new(RefCell::new(state)));
         Task { future: Box::pin(steps(ctx.clone())), ctx, owner }
@@ -112,10 +123,22 @@ impl<T> Task<T> {
             let polled = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             let (requests, act) = {
                 let mut state = self.ctx.0.borrow_mut();
+                if let Some(file) = state.blocking_wanted.take() {
+                    state.blocking = kernel.blocking_file(file);
+                }
                 (std::mem::take(&mut state.requests), state.act.take())
             };
             for (number, request) in requests {
-                kernel.file(self.owner.token(number), request);
+                match request {
+                    Request::File(request) => kernel.file(self.owner.token(number), request),
+                    Request::Link { from, to } => {
+                        if !kernel.link_file(self.owner.token(number), from, to) {
+                            let cause = std::io::ErrorKind::Unsupported.into();
+                            self.take(number, Err(FileFailure { step: "link", path: None, cause, buffer: None }));
+                            self.ctx.0.borrow_mut().rest = Rest::Turn;
+                        }
+                    }
+                }
             }
             if let Poll::Ready(result) = polled {
                 return Some(result);
@@ -138,6 +161,18 @@ impl TaskContext {
 
     /// Submits a request without waiting. Dropping the future discards the result.
     pub(crate) fn begin(&self, request: FileRequest) -> Answer {
+        self.submit(Request::File(request))
+    }
+
+    /// Creates a hard link.
+    pub(crate) async fn link(&self, from: &Path, to: &Path) -> Result<(), FileFailure> {
+        if self.is_read_only() {
+            return Ok(());
+        }
+        self.submit(Request::Link { from: from.to_owned(), to: to.to_owned() }).await.map(drop)
+    }
+
+    fn submit(&self, request: Request) -> Answer {
         let mut state = self.0.borrow_mut();
         let number = state.number_next;
         state.number_next = number + 1;
@@ -156,7 +191,7 @@ impl TaskContext {
         self.0.borrow_mut().read_only = true;
     }
 
-    fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.0.borrow().read_only
     }
 
@@ -170,6 +205,14 @@ impl TaskContext {
         self.opened(FileRequest::OpenRead { path: path.to_owned(), direct }).await
     }
 
+    /// Opens a file for direct reads, synchronous ones too.
+    pub(crate) async fn open_blocking(&self, path: &Path) -> Result<(Open, Arc<dyn BlockingFile>), FileFailure> {
+        let open = self.open(path, true).await?;
+        self.0.borrow_mut().blocking_wanted = Some(open.file);
+        self.yield_now().await;
+        Ok((open, self.0.borrow_mut().blocking.take().expect("the file is open")))
+    }
+
     /// Creates a file for writing.
     pub(crate) async fn create(&self, path: &Path, bytes: u64) -> Result<Open, FileFailure> {
         self.opened(FileRequest::Create { path: path.to_owned(), bytes }).await
@@ -177,7 +220,7 @@ impl TaskContext {
 
     async fn opened(&self, request: FileRequest) -> Result<Open, FileFailure> {
         match self.ask(request).await? {
-            FileDone::Opened { file, traits } => Ok(Open { ctx: self.clone(), file, traits }),
+            FileDone::Opened { file, traits } => Ok(Open { ctx: self.clone(), file, traits, is_owned: true }),
             other => unreachable!("unexpected open completion: {other:?}"),
         }
     }
@@ -300,11 +343,21 @@ pub(crate) struct Open {
     ctx: TaskContext,
     pub(crate) file: FileId,
     pub(crate) traits: FileTraits,
+    is_owned: bool,
+}
+
+impl Open {
+    /// Leaves the file open, for a new owner on this core to close.
+    pub(crate) fn release(mut self) {
+        self.is_owned = false;
+    }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        drop(self.ctx.begin(FileRequest::Close { file: self.file }));
+        if self.is_owned {
+            drop(self.ctx.begin(FileRequest::Close { file: self.file }));
+        }
     }
 }
 
@@ -315,7 +368,6 @@ mod tests {
     use crate::wal::buffer::WalBuffer;
     use netio::{Event, Options, SimNet, SimOptions, Wait};
     use shards::{KeySeed, Shard, ShardConfig};
-    use std::sync::Arc;
 
     /// Runs a task to completion on a simulated disk.
     fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(TaskContext) -> F) -> (T, usize) {

@@ -102,6 +102,7 @@ fn write_spill(report: &SpillReport, text: &mut Vec<u8>) {
         "spill_entries": logs.entries,
         "spill_live_bytes": logs.live_bytes,
         "spill_file_bytes": logs.file_bytes,
+        "spill_snapshot_bytes": report.snapshot_bytes,
         "spill_memory_bytes": logs.memory_bytes,
         "spill_reads": logs.reads,
         "spill_read_p50_usec": logs.read_latency.quantile(0.5) / 1000,

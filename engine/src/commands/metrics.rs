@@ -83,6 +83,7 @@ fn collect_spill(report: &SpillReport, out: &mut Scrape) {
     out.add(catalog::SPILL_CAPACITY_BYTES, report.live_bytes_max);
     out.add(catalog::SPILL_LIVE_BYTES, logs.live_bytes);
     out.add(catalog::SPILL_FILE_BYTES, logs.file_bytes);
+    out.add(catalog::SPILL_SNAPSHOT_BYTES, report.snapshot_bytes);
     out.add(catalog::SPILL_MEMORY_BYTES, logs.memory_bytes);
     out.add(catalog::SPILL_ENTRIES, logs.entries);
     out.add(catalog::SPILL_FAILING, u8::from(logs.is_failing));

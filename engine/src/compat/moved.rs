@@ -100,7 +100,8 @@ pub mod persistence {
     }
 
     pub mod wal {
-        pub use ::persistence::wal::{FileOwner, LogCounts};
+        pub use crate::compat::file_owner::FileOwner;
+        pub use ::persistence::wal::LogCounts;
 
         pub mod barrier {
             pub use ::persistence::wal::barrier::BarrierStep;

@@ -13,7 +13,6 @@ use persistence::graph_file::GraphFile;
 use persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
 use persistence::server::Context;
 use persistence::snapshot::Snapshotter;
-use persistence::spill::SpillDriver;
 use persistence::wal::FileOwner;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
@@ -185,15 +184,14 @@ impl<K: Kernel> Core<K> {
 
     /// Routes the completion of a file request to the subsystem that made it.
     pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
-        if let Some(spiller) = self.spiller.as_mut().filter(|_| SpillDriver::owns(token)) {
-            if spiller.take_file(&mut self.kernel, token, outcome) {
-                self.executor.holds.request_retry();
-            }
-            return;
-        }
         let (owner, number) = FileOwner::of(token);
         match owner {
-            FileOwner::Keeper if GraphFile::owns(number) => self.indexes.take_file(number, outcome),
+            FileOwner::Spill => {
+                if self.spiller.as_mut().is_some_and(|spiller| spiller.take_file(&mut self.kernel, number, outcome)) {
+                    self.executor.holds.request_retry();
+                }
+            }
+            FileOwner::Graph => self.indexes.take_file(number, outcome),
             FileOwner::Snapshot | FileOwner::Keeper => {
                 if let Some(snapshotter) = &mut self.snapshotter {
                     snapshotter.take_file(owner, number, outcome);

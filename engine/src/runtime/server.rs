@@ -140,6 +140,10 @@ impl Server {
         }
         shared.following.remember(is_half);
         let listens = !matches!(mode, Mode::Offline);
+        if !listens {
+            // A replica set's first snapshot precedes the choice of its feature level, so it must not be incremental.
+            shared.definitions().shared_level().set(shards::wal::FeatureLevel::V4);
+        }
         let idle_shard = if let Mode::Member(setup) = mode { Some(setup.attach(&shared)?) } else { None };
         let (events, event_receiver) = mpsc::channel();
         let mut command_senders = Vec::new();

@@ -83,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) incoming: QueueBudget,
     pub(crate) dropped_broadcasts: AtomicU64,
     pub(crate) retain_files: AtomicBool,
+    pub(crate) has_damaged_snapshot: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
     pub(crate) vitals: super::supervision::Vitals,
 }
@@ -202,6 +203,12 @@ impl Handle {
     /// While set, compaction renames log segments to `.kept` for the archiver instead of deleting them.
     pub fn retain_for_archive(&self, retain: bool) {
         self.shared.retain_files.store(retain, Relaxed);
+    }
+
+    /// Whether the current snapshot is damaged, so that the next one must verify the files that they share.
+    #[doc(hidden)]
+    pub fn has_damaged_snapshot(&self) -> bool {
+        self.shared.has_damaged_snapshot.load(Relaxed)
     }
 
     /// Asks the shard to sync its log and stop.

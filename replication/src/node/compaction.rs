@@ -5,6 +5,7 @@ use crate::log::record::StoredSnapshot;
 use crate::platform::File;
 use crate::runtime::now;
 use crate::{Error, Event, Health, LOG_DIR, Snapshot};
+use shards::wal::LinkedSegment;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -43,7 +44,7 @@ impl Node {
         Ok(files)
     }
 
-    /// Has the cores replace a snapshot. Their data does not depend on it.
+    /// Has the cores replace a snapshot.
     pub(crate) fn note_damage(&self, snapshot: &StoredSnapshot, why: &str) {
         if snapshot.dir == self.snapshot().dir && self.compaction.damaged.replace(snapshot.dir.clone()) != snapshot.dir {
             tracing::error!("replacing the damaged snapshot {}: {why}", snapshot.dir.as_deref().unwrap_or_default());
@@ -135,9 +136,12 @@ impl Node {
             }
             let snapshot = self.snapshot();
             if measured != snapshot.dir {
-                snapshot_bytes = self.open_snapshot(&snapshot).await.unwrap_or_default().iter().map(|file| file.2).sum();
+                let files = self.open_snapshot(&snapshot).await.unwrap_or_default();
+                // The next snapshot does not write spill segments again.
+                snapshot_bytes = files.iter().filter(|file| LinkedSegment::of_name(&file.0).is_none()).map(|file| file.2).sum();
                 measured.clone_from(&snapshot.dir);
             }
+            self.shared.has_damaged_snapshot.store(self.has_damaged_snapshot(), Relaxed);
             let is_due = self.log.bytes_after(snapshot.index()) > self.config.limits.snapshot_after_bytes.max(snapshot_bytes);
             if (is_due || self.has_damaged_snapshot()) && now() >= next_request && self.cores.are_ready() {
                 self.cores.send(0, Event::SnapshotWanted);

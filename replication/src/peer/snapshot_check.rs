@@ -1,14 +1,18 @@
 //! Verifies the checksums of a snapshot's files as they stream past. It needs no encryption key.
 
-use shards::wal::{Blocks, LogError, MANIFEST_NAME, Manifest, SEGMENT_HEADER_BYTES, SegmentHeader, snapshot_file_name};
+use shards::wal::{Blocks, LinkedSegment, LogError, MANIFEST_NAME, Manifest, SEGMENT_HEADER_BYTES, SegmentHeader, snapshot_file_name};
 
-/// Far more than the manifest of 256 partitions needs.
-const MANIFEST_BYTES_MAX: usize = 1 << 20;
+/// Far more than the manifest of 256 partitions needs, with 16 bytes for each spill segment.
+const MANIFEST_BYTES_MAX: usize = 4 << 20;
 
 enum State {
     Manifest(Vec<u8>),
     Header(Vec<u8>),
     Blocks(Blocks),
+    Segment {
+        found: LinkedSegment,
+        expected: LinkedSegment,
+    },
     /// The file is not in one of the engine's formats, or is complete.
     Unchecked,
 }
@@ -27,7 +31,7 @@ impl<'a> FileCheck<'a> {
         let state = match name {
             MANIFEST_NAME => State::Manifest(Vec::new()),
             _ if name.ends_with(".snap") => State::Header(Vec::new()),
-            _ => State::Unchecked,
+            _ => LinkedSegment::of_name(name).map_or(State::Unchecked, |expected| State::Segment { found: expected.emptied(), expected }),
         };
         FileCheck { name, files, remaining: length, state }
     }
@@ -53,6 +57,7 @@ impl<'a> FileCheck<'a> {
                 }
             }
             State::Blocks(blocks) => blocks.feed(chunk, &mut |_, _| Ok(()))?,
+            State::Segment { found, expected } => found.extend(chunk, *expected),
             State::Unchecked => {}
         }
         Ok(())
@@ -61,13 +66,24 @@ impl<'a> FileCheck<'a> {
     fn finish(&mut self) -> Result<(), LogError> {
         match std::mem::replace(&mut self.state, State::Unchecked) {
             State::Manifest(bytes) => {
-                let listed = Manifest::read(&bytes)?.files.into_iter().map(|(core, length)| (snapshot_file_name(core), length));
-                let wrong = listed.into_iter().find(|file| !self.files.contains(file));
-                wrong.map_or(Ok(()), |(name, _)| Err(damage(format!("{name} is missing or has the wrong length"))))
+                let (manifest, links) = Manifest::read_with_links(&bytes)?;
+                let mut missing = links.unwrap_or_default().segments;
+                // An empty file has no chunk that would be checked.
+                for segment in self.files.iter().filter(|(_, length)| *length > 0).filter_map(|(name, _)| LinkedSegment::of_name(name)) {
+                    missing.remove(&segment);
+                }
+                let listed = manifest.files.into_iter().map(|(core, length)| (snapshot_file_name(core), length));
+                let wrong = listed
+                    .into_iter()
+                    .find(|file| !self.files.contains(file))
+                    .map(|(name, _)| name)
+                    .or(missing.first().map(|segment| segment.name()));
+                wrong.map_or(Ok(()), |name| Err(damage(format!("{name} is missing or has the wrong length"))))
             }
             State::Header(_) => Err(damage("it ends within its header".into())),
             State::Blocks(blocks) => blocks.finish(),
-            State::Unchecked => Ok(()),
+            State::Segment { found, expected } if found != expected => Err(damage("checksum mismatch".into())),
+            State::Segment { .. } | State::Unchecked => Ok(()),
         }
     }
 }

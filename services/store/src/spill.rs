@@ -10,6 +10,26 @@ use crate::{KeyRange, Store};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpillId(pub u32);
 
+/// Where an entry is. Incremental snapshots store this in place of its contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    /// The segment's number in its log.
+    pub segment: u32,
+    /// The entry's offset in the segment.
+    pub offset: u32,
+    /// The length of its value.
+    pub len: u32,
+}
+
+/// The contents of a cold value or leaf that is being loaded from a snapshot.
+#[derive(Clone, Copy)]
+pub enum Contents<'a> {
+    /// They stay on disk. The receiver owns this entry of its log, even if it fails.
+    Entry(SpillId),
+    /// They have been read.
+    Bytes(&'a [u8]),
+}
+
 /// Who waits for a read. Each has its own memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
@@ -19,8 +39,8 @@ pub enum Reader {
     Background,
 }
 
-/// A log of immutable byte strings on disk. Its contents last only as long as the process.
-pub trait Spill: Send + Sync {
+/// A log of immutable byte strings on disk.
+pub trait Spill: std::any::Any + Send + Sync {
     /// The length of the longest entry.
     fn entry_bytes_max(&self) -> usize;
 
@@ -42,6 +62,12 @@ pub trait Spill: Send + Sync {
 
     /// Deletes an entry. Its ID may be reused at once.
     fn release(&self, id: SpillId);
+
+    /// An entry's location, if the snapshot in progress has linked its segment and may refer to it.
+    fn linked_location(&self, id: SpillId) -> Option<Location>;
+
+    /// Has all data that is deleted by now removed from the disk, and left out of later snapshots.
+    fn request_erasure(&self);
 }
 
 /// Collects the reads that a request will make, so that its cold leaves are read before it runs; see [`crate::Command::prefetch`].

@@ -260,6 +260,14 @@ impl Spill for MemorySpill {
         bytes.clone()
     }
 
+    /// Two of three entries are linked, and their offset is their ID.
+    fn linked_location(&self, id: SpillId) -> Option<crate::spill::Location> {
+        (id.0 % 3 != 2).then(|| crate::spill::Location { segment: 0, offset: id.0, len: self.entry_bytes(id) as u32 })
+    }
+
+    /// Released entries are already gone.
+    fn request_erasure(&self) {}
+
     fn release(&self, id: SpillId) {
         let mut state = self.lock();
         state.entries.remove(&id).expect("an entry is released once");

@@ -7,10 +7,13 @@ mod bulk;
 mod cold;
 #[cfg(test)]
 mod cold_tests;
+mod linked;
 
 pub(crate) use bulk::RemovedRows;
+pub(crate) use cold::Entry as SpillEntry;
 pub(crate) use cold::Span;
 pub use cold::Sweep;
+pub(crate) use linked::LeafSummary;
 
 use crate::KeyRange;
 use cold::{ColdLeaf, Loaded, Residency, Thaw};
@@ -62,7 +65,8 @@ impl Clone for Node {
 
 #[derive(Clone)]
 struct Child {
-    /// A lower bound of the child's keys, above all keys of the previous child. Ignored for a first child.
+    /// A lower bound of the child's keys, above all keys of the previous child. A search ignores that of a first child.
+    /// For a cold leaf it is the first key or, in the leftmost, empty. Snapshots store it, so it must not be an erased key.
     separator: Separator,
     len: usize,
     node: Arc<Node>,
@@ -198,7 +202,7 @@ impl Tree {
     }
 
     pub(crate) fn into_leaves(self) -> Leaves {
-        Leaves(vec![self.root])
+        Leaves(vec![(self.root, Box::default())])
     }
 }
 
@@ -333,7 +337,9 @@ fn merge_if_small(children: &mut Vec<Child>, index: usize) {
             left.bytes = [&left.bytes[..], &right.bytes].concat();
         }
         (Node::Inner(left), Node::Inner(mut right)) => {
-            right[0].separator = separator;
+            if !matches!(*right[0].node, Node::Cold(_)) {
+                right[0].separator = separator;
+            }
             left.append(&mut right);
         }
         _ => unreachable!("siblings have equal heights"),
@@ -494,14 +500,14 @@ impl DoubleEndedIterator for Rows<'_> {
 
 impl ExactSizeIterator for Rows<'_> {}
 
-/// Consumes a tree leaf by leaf, releasing each node once it has been visited.
-pub(crate) struct Leaves(Vec<Arc<Node>>);
+/// Consumes a tree leaf by leaf, releasing each node once it has been visited. Cold leaves come with their separator.
+pub(crate) struct Leaves(Vec<(Arc<Node>, Box<[u8]>)>);
 
 impl Leaves {
     /// Visits the rows of the next leaf. Returns `false` if there is none.
     pub(crate) fn visit_next(&mut self, visit: impl FnMut(Row<'_>)) -> bool {
         self.descend();
-        match self.0.pop().as_deref() {
+        match self.0.pop().map(|(node, _)| node).as_deref() {
             Some(Node::Leaf(leaf)) => leaf.rows().for_each(visit),
             Some(Node::Cold(cold)) => cold.read().rows().for_each(visit),
             _ => return false,
@@ -517,10 +523,12 @@ impl Leaves {
 
     /// Puts the next leaf on top of the stack.
     fn descend(&mut self) {
-        while let Some(node) = self.0.pop_if(|node| matches!(**node, Node::Inner(_)))
+        while let Some((node, _)) = self.0.pop_if(|(node, _)| matches!(**node, Node::Inner(_)))
             && let Node::Inner(children) = &*node
         {
-            self.0.extend(children.iter().rev().map(|child| child.node.clone()));
+            let separator_of =
+                |child: &Child| if matches!(*child.node, Node::Cold(_)) { child.separator.key.clone() } else { Box::default() };
+            self.0.extend(children.iter().rev().map(|child| (child.node.clone(), separator_of(child))));
         }
     }
 }

@@ -3,16 +3,17 @@
 //! [`Shard::record`] is the one accessor that resolves a stub, so a handler never sees one. It reads from the disk unless
 //! [`Shard::awaits_disk`] has prefetched the value. Code that needs only a key's metadata calls [`Shard::raw_record`].
 //!
-//! Moving a value in either direction is not a change: it is not logged, and is invisible to observers, snapshots and digests.
+//! Moving a value in either direction is not a change: it is not logged, and is invisible to observers and digests.
 
 mod hand;
+mod linked;
 pub(crate) mod stub;
 #[cfg(test)]
 mod tests;
 mod victims;
 
 pub use hand::SpillStep;
-pub use store::spill::{Reader, Spill, SpillId};
+pub use store::spill::{Contents, Location, Reader, Spill, SpillId};
 
 pub(crate) use hand::Hand;
 
@@ -20,7 +21,7 @@ use crate::command::{Command, Flags, keys_of};
 use crate::key::{Db, Key, PartitionId};
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
-use crate::storage::record::{self, Record, Shape};
+use crate::storage::record::{self, Record, Shape, Tag};
 use crate::storage::retained::Retained;
 use crate::storage::table::Place;
 use crate::stores::ServiceCommand;
@@ -99,6 +100,10 @@ impl Shard {
         self.cold.is_some()
     }
 
+    pub fn spill_log(&self) -> Option<&Arc<dyn Spill>> {
+        self.cold.as_ref().map(|cold| &cold.log)
+    }
+
     pub fn set_spill_plan(&mut self, plan: SpillPlan) {
         let cold = self.cold_mut();
         (cold.plan, cold.credit_bytes) = (plan, 0);
@@ -133,7 +138,7 @@ impl Shard {
         } else if uses_value || (writes && self.scanned_from != crate::snapshot::NOT_WALKING) {
             for key in keys_of(command, args).map(|index| self.key(args.get(index))) {
                 // A snapshot in progress needs the value that a write replaces.
-                must_wait |= (uses_value || self.is_scanned(key.partition())) && !self.prefetch_value(db, &key, reader);
+                must_wait |= (uses_value || self.scans_value(db, &key)) && !self.prefetch_value(db, &key, reader);
             }
         }
         must_wait
@@ -209,9 +214,7 @@ impl Shard {
     fn read_whole(&self, record: Record<'_>) -> Vec<u8> {
         let stub = Stub::of(record).expect("the caller checked the tag");
         let value = self.cold().log.read(stub.id);
-        let mut bytes = vec![0; Shape::new(record.key().len(), value.len(), record.deadline()).bytes()];
-        record::write(&mut bytes, stub.tag, record.access(), record.deadline(), record.key(), &value);
-        bytes
+        with_value(record, stub.tag, &value)
     }
 
     /// The length of the value of a raw record.
@@ -284,4 +287,11 @@ impl Shard {
             self.cold_mut().copies.remove(stub.id);
         }
     }
+}
+
+/// A record with the key and metadata of `record`.
+fn with_value(record: Record<'_>, tag: Tag, value: &[u8]) -> Vec<u8> {
+    let mut bytes = vec![0; Shape::new(record.key().len(), value.len(), record.deadline()).bytes()];
+    record::write(&mut bytes, tag, record.access(), record.deadline(), record.key(), value);
+    bytes
 }

@@ -1,12 +1,13 @@
 //! A shard that spills everything is compared with one that spills nothing.
 
-use super::{SpillOptions, SpillStep};
+use super::{Contents, Spill, SpillId, SpillOptions, SpillStep};
 use crate::command::test_support::{execute, run};
 use crate::key::{Db, KeySeed, PartitionId};
 use crate::rng::Rng;
 use crate::savepoint::Savepoint;
 use crate::shard::{Shard, ShardConfig};
-use crate::snapshot::Step;
+use crate::snapshot::incremental::Item;
+use crate::snapshot::{SnapshotItem, Step, Tally};
 use std::sync::Arc;
 use store::testing::MemorySpill;
 
@@ -130,4 +131,86 @@ fn a_string_stays_in_memory_while_a_snapshot_slices_it() {
     assert!(matches!(shard.snapshot_step(usize::MAX, usize::MAX, &mut Vec::new()), Step::Done { count: 1, .. }));
     spill_all(&mut shard);
     assert_eq!(log.entries(), 1);
+}
+
+/// A shard with random cold data, and the items of its incremental snapshot.
+fn incremental_snapshot(rng: &mut Rng, rows: usize) -> (Shard, Arc<MemorySpill>, Vec<u8>) {
+    let ((mut shard, _, log), mut items) = (shards(), Vec::new());
+    (0..300).for_each(|_| _ = execute(&mut shard, &random_command(rng), NOW));
+    (0..rows).for_each(|_| _ = execute(&mut shard, &format!("KV.PUT {} {}", rng.below(rows), "v".repeat(2000)), NOW));
+    (0..rows).for_each(|_| _ = execute(&mut shard, &format!("KV.DEL {}", rng.below(rows)), NOW));
+    spill_all(&mut shard);
+    shard.snapshot_begin(shard.key(b"{tag}").partition(), NOW);
+    shard.snapshot_set_incremental();
+    while shard.snapshot_step(usize::MAX, usize::MAX, &mut items) == Step::More {}
+    let mut stores = shard.stores().snapshot(|_| true);
+    stores.set_incremental();
+    while let Some((id, chunk, location)) = stores.next_chunk() {
+        let item = SnapshotItem::Store { db: Db(id.db), name: &id.name, chunk: &chunk };
+        location.map_or(Item::Plain(item), |location| Item::Cold(location, item)).encode(&mut items);
+    }
+    (shard, log, items)
+}
+
+/// Loads items into a new shard, and leaves three quarters of the cold ones cold. `read` returns the entry at an offset.
+fn load_items(mut items: &[u8], rng: &mut Rng, read: impl Fn(u32) -> Vec<u8>) -> Option<(Shard, Arc<MemorySpill>)> {
+    let (mut shard, _, log) = shards();
+    while let Some(item) = Item::take(&mut items).ok()? {
+        match item {
+            Item::Cold(location, item) => {
+                let bytes = read(location.offset);
+                let contents = if rng.below(4) == 0 { Contents::Bytes(&bytes) } else { Contents::Entry(log.append(&bytes)?) };
+                shard.load_cold(&item, contents, NOW).ok()?;
+            }
+            Item::Plain(SnapshotItem::Store { db, name, chunk }) => shard.load_store(db, name, chunk).ok()?,
+            other => shard.load(&Tally::default().add(other.inner()?).ok()??, None, NOW).ok()?,
+        }
+    }
+    Some((shard, log))
+}
+
+#[test]
+fn an_incremental_snapshot_loads_to_the_same_data() {
+    for seed in 0..4 {
+        let mut rng = Rng::new(seed);
+        let (mut source, source_log, items) = incremental_snapshot(&mut rng, 1500);
+        let (mut loaded, log) = load_items(&items, &mut rng, |offset| source_log.read(SpillId(offset))).unwrap();
+        assert!(log.entries() > 100 && log.reads() == 0, "{} entries, {} reads", log.entries(), log.reads());
+        loaded.check();
+        assert_eq!(loaded.digest(Db(0), NOW), source.digest(Db(0), NOW));
+        for line in (0..1500).flat_map(|key| [format!("KV.GET {key}"), format!("KV.DEL {key}"), random_command(&mut rng)]) {
+            assert_eq!(execute(&mut loaded, &line, NOW), execute(&mut source, &line, NOW), "{line}");
+        }
+        assert_eq!(loaded.stores().digest(|_| true), source.stores().digest(|_| true));
+    }
+}
+
+#[test]
+fn mutated_incremental_snapshots_do_not_panic() {
+    let mut rng = Rng::new(1);
+    let (_source, log, items) = incremental_snapshot(&mut rng, 0);
+    let read = |offset| log.read(SpillId(offset % log.entries() as u32));
+    let mut rejected = 0;
+    for _ in 0..3000 {
+        let mut mutated = items.clone();
+        mutated[rng.below(items.len())] = rng.below(256) as u8;
+        rejected += usize::from(load_items(&mutated, &mut rng, read).is_none());
+    }
+    assert!(rejected > 300, "{rejected}");
+}
+
+#[test]
+fn an_incremental_snapshot_names_no_deleted_row() {
+    let (mut shard, _, _) = shards();
+    (1000..2000).for_each(|key| {
+        _ = execute(&mut shard, &format!("KV.PUT {key}-{} {}", ["kept", "gone"][key % 2], "v".repeat(500 + key % 7 * 90)), NOW)
+    });
+    (1001..2000).step_by(2).for_each(|key| _ = execute(&mut shard, &format!("KV.DEL {key}-gone"), NOW));
+    spill_all(&mut shard);
+    let mut stores = shard.stores().snapshot(|_| true);
+    stores.set_incremental();
+    // Table 0 has the current rows.
+    let leaves = std::iter::from_fn(|| stores.next_chunk()).filter(|(_, chunk, location)| chunk[0] == 0 && location.is_some());
+    let text: String = leaves.map(|(_, chunk, _)| chunk.escape_ascii().to_string()).collect();
+    assert!(text.contains("kept") && !text.contains("gone"));
 }

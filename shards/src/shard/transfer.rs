@@ -22,27 +22,33 @@ impl Shard {
         let large = self.unpack_if_large(record.tag(), record.value());
         if large.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
             // The layout is canonical, so the bytes can be copied unchanged.
-            self.changes += 1;
-            if self.made_noted {
-                self.touch_key(db, key.bytes, Fate::Made);
-            }
-            self.touch_key(db, key.bytes, Fate::Written);
-            if self.is_scanned(key.partition()) {
-                self.before_write(db, key, None);
-            }
-            let handle = self.heap.take(record.bytes().len());
-            self.heap.bytes_mut(handle)[..record.bytes().len()].copy_from_slice(record.bytes());
-            let keyspace = &mut self.dbs[usize::from(db.0)];
-            keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
-            keyspace.note_deadline(None, record.deadline());
-            keyspace.note_field_deadlines(false, record.has_field_deadlines());
-            self.arm(handle, now);
+            self.insert_copy(db, key, record, now);
             return Ok(());
         }
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
         self.put_tagged(db, key, record.tag().with_large(large.is_some()), large.as_deref().unwrap_or(record.value()), expiry, now);
         self.set_access(db, key, record.access());
         Ok(())
+    }
+
+    /// Adds a record whose key does not exist.
+    #[inline]
+    pub(crate) fn insert_copy(&mut self, db: Db, key: &Key<'_>, record: Record<'_>, now: u64) {
+        self.changes += 1;
+        if self.made_noted {
+            self.touch_key(db, key.bytes, Fate::Made);
+        }
+        self.touch_key(db, key.bytes, Fate::Written);
+        if self.is_scanned(key.partition()) {
+            self.before_write(db, key, None);
+        }
+        let handle = self.heap.take(record.bytes().len());
+        self.heap.bytes_mut(handle)[..record.bytes().len()].copy_from_slice(record.bytes());
+        let keyspace = &mut self.dbs[usize::from(db.0)];
+        keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
+        keyspace.note_deadline(None, record.deadline());
+        keyspace.note_field_deadlines(false, record.has_field_deadlines());
+        self.arm(handle, now);
     }
 
     /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change to its groups, `WATCH` and client

@@ -6,6 +6,8 @@
 
 #[doc(hidden)]
 pub mod digest;
+#[doc(hidden)]
+pub mod incremental;
 mod walk;
 
 pub use walk::Step;

@@ -7,9 +7,10 @@
 //! Long records are emitted in slices, and large collections in parts by the same algorithm over their elements
 //! ([`crate::collection::snapshot_cursor`]). A collection modified before the scan reaches it starts its cursor then and is queued.
 //!
-//! A cold value is queued while it is read from the disk, and stays cold.
+//! A cold value is queued while it is read from the disk, and stays cold. An incremental scan emits its location instead, if it can.
 
 use super::digest::DigestScan;
+use super::incremental::put_location;
 use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
 use crate::cold::Reader;
 use crate::collection::LargeId;
@@ -75,6 +76,7 @@ pub(crate) struct Walk {
     count: u64,
     digest: u64,
     is_invalidated: bool,
+    is_incremental: bool,
 }
 
 /// A long record that is being emitted in slices.
@@ -188,6 +190,7 @@ impl Shard {
             count: 0,
             digest: 0,
             is_invalidated: false,
+            is_incremental: false,
         }));
         self.update_scanned_from();
     }
@@ -235,6 +238,19 @@ impl Shard {
         }
         self.walk = Some(walk);
         Step::More
+    }
+
+    /// Makes the scan that has just begun refer to the cold values in linked segments instead of reading them.
+    #[doc(hidden)]
+    pub fn snapshot_set_incremental(&mut self) {
+        self.walk.iter_mut().for_each(|walk| walk.is_incremental = true);
+    }
+
+    /// Whether a scan may need this key's value before it changes.
+    pub(crate) fn scans_value(&self, db: Db, key: &Key<'_>) -> bool {
+        let is_linked = || self.locate(db, key).is_some_and(|(_, handle)| self.placeholder(self.raw_record(handle)).is_some());
+        let is_incremental = self.digests.is_empty() && self.walk.as_ref().is_some_and(|walk| walk.is_incremental);
+        self.is_scanned(key.partition()) && !(is_incremental && is_linked())
     }
 
     /// Whether the next step of the scan needs a read from the spill log to complete.
@@ -384,9 +400,17 @@ impl Shard {
 
     fn emit_whole(&self, walk: &mut Walk, db: Db, handle: Handle) {
         let record = self.raw_record(handle);
-        if !record.is_over(walk.clock_ms) {
+        if !record.is_over(walk.clock_ms) && !self.emit_location(walk, db, record) {
             walk.emit(db, Record::trusted(&self.whole(record)), self.access.latest_clock());
         }
+    }
+
+    /// Emits an unexpired record by its location, if it has one in a linked segment. Returns whether it did.
+    fn emit_location(&self, walk: &mut Walk, db: Db, record: Record<'_>) -> bool {
+        let Some((location, placeholder)) = walk.is_incremental.then(|| self.placeholder(record)).flatten() else { return false };
+        put_location(location, &mut walk.out);
+        walk.emit(db, Record::trusted(&placeholder), self.access.latest_clock());
+        true
     }
 
     /// Emits the first queued cold value if it has been read. Returns whether it did.
@@ -451,8 +475,10 @@ impl Shard {
             }
             let record = self.raw_record(*handle);
             if record.is_stub() {
-                self.prefetch_stub(record, Reader::Background);
-                walk.cold.push_back((*db, record.key().into()));
+                if !self.emit_location(walk, *db, record) {
+                    self.prefetch_stub(record, Reader::Background);
+                    walk.cold.push_back((*db, record.key().into()));
+                }
                 continue;
             }
             let whole = self.whole(record);

@@ -383,6 +383,17 @@ fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<Part<'a>> {
     })
 }
 
+#[doc(hidden)]
+impl Entry<'_> {
+    /// The database of a tick for all partitions that marks an erasure.
+    pub const ERASURE_DB: Db = Db(1);
+
+    /// Whether the data that earlier entries deleted must leave the spill log.
+    pub fn is_erasure(&self) -> bool {
+        self.partition == super::PARTITION_ALL && self.db == Entry::ERASURE_DB && self.body == Body::Tick
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

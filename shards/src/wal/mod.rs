@@ -8,6 +8,7 @@
 mod blocks;
 mod entry;
 mod frame;
+mod links;
 mod manifest;
 mod opening;
 mod plan;
@@ -18,6 +19,8 @@ pub(crate) mod varint;
 pub use blocks::{Blocks, TakeBlock};
 pub use entry::{Body, Cores, Entries, Entry, Part, PartMode, Words, appended, encode, encode_command, end_group, entries};
 pub use frame::{FRAME_VOUCHED_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, frame_at, frame_bytes, frame_header, read_block};
+#[doc(hidden)]
+pub use links::{LinkedSegment, Links};
 pub use manifest::{Manifest, Section};
 pub use opening::GenerationManifest;
 pub use plan::{FoundPart, Plan, gap, gap_filled, gap_of};

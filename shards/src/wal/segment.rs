@@ -133,7 +133,7 @@ impl SegmentHeader {
         self.block(VERSION)
     }
 
-    /// The block of a `node` file that releases below `level` refuse.
+    /// The block of a file that releases below `level` refuse.
     #[doc(hidden)]
     pub fn to_bytes_at(&self, level: FeatureLevel) -> [u8; SEGMENT_HEADER_BYTES] {
         self.block(level.0.into())
@@ -180,9 +180,19 @@ impl SegmentHeader {
 
     /// Whether the file that starts with `bytes` is in format 1.
     pub fn is_version_1(bytes: &[u8]) -> bool {
-        let valid = COPIES.into_iter().filter_map(|at| bytes.get(at..)).find(|copy| read_copy(copy).is_ok());
-        valid.is_some_and(|copy| copy[MAGIC.len()..].starts_with(&VERSION_1.to_le_bytes()))
+        version_of(bytes) == Some(VERSION_1)
     }
+
+    /// Whether the file that starts with `bytes` belongs to an incremental snapshot.
+    #[doc(hidden)]
+    pub fn is_incremental(bytes: &[u8]) -> bool {
+        version_of(bytes) >= Some(FeatureLevel::V5.0.into())
+    }
+}
+
+fn version_of(bytes: &[u8]) -> Option<u16> {
+    let valid = COPIES.into_iter().filter_map(|at| bytes.get(at..)).find(|copy| read_copy(copy).is_ok())?;
+    valid[MAGIC.len()..].first_chunk().copied().map(u16::from_le_bytes)
 }
 
 fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
@@ -338,7 +348,7 @@ mod tests {
     #[test]
     fn invalid_headers_give_descriptive_errors() {
         for (at, value, why) in [
-            (8, 5, "unsupported format version 5 (supported: 1 to 4); use a newer release"),
+            (8, 6, "unsupported format version 6 (supported: 1 to 5); use a newer release"),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),

@@ -13,7 +13,7 @@ use super::history::{catalogs, unneeded};
 use super::object::checksum;
 use super::store::{Lock, Store};
 use super::wal_reader::names;
-use super::{put_as, remove, stored_files};
+use super::{checksum_of, put_as, remove, shared_name, stored_files};
 use crate::progress::Progress;
 use crate::{ToolError, now_ms};
 use config::archive::ArchiveConfig;
@@ -211,9 +211,9 @@ impl ArchiveBackup {
         let stored_files = stored_files(&known, &node);
         let mut catalog = Catalog::new(capture.node, created_ms, capture.clock_ms, stored_files.is_empty());
         for file in &capture.files {
-            let crc32c = checksum(&file.path, file.bytes)?;
-            let kept = match stored_files.get(&(file.name.as_str(), file.bytes, crc32c)) {
-                Some(kept) => (*kept).clone(),
+            let crc32c = checksum_of(file)?;
+            let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
+                Some(kept) => Kept { name: file.name.clone(), ..(*kept).clone() },
                 None => store_file(store, &catalog, file, crc32c)?,
             };
             catalog.files.push(kept);

@@ -6,7 +6,7 @@ use super::store::Store;
 use crate::ToolError;
 use base::clock::timestamp;
 use serde::{Deserialize, Serialize};
-use shards::wal::{Generation, NodeId, StreamId, opening_generation, segment_of};
+use shards::wal::{Generation, LinkedSegment, NodeId, StreamId, opening_generation, segment_of};
 use std::io::Read;
 
 /// The catalog format version.
@@ -72,7 +72,9 @@ impl Kept {
 impl FileKind {
     /// The type of the file with this path in a data directory.
     pub(crate) fn of(path: &str) -> Option<FileKind> {
-        let is_snapshot_file = |file| file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some();
+        let is_snapshot_file = |file| {
+            file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some() || LinkedSegment::of_name(file).is_some()
+        };
         match path.split_once('/') {
             None => (path == "node").then_some(FileKind::Node),
             Some(("log", name)) => segment_of(name)
@@ -165,6 +167,11 @@ impl Catalog {
             Err(why) => Err(ToolError::new(format!("{} is damaged: {why}", place))),
         }
     }
+}
+
+/// The spill segment at this path in a data directory, if it is one.
+pub(crate) fn linked_segment(path: &str) -> Option<LinkedSegment> {
+    LinkedSegment::of_name(path.rsplit('/').next()?)
 }
 
 /// Whether a relative path stays inside its base directory.

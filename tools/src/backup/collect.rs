@@ -7,6 +7,7 @@
 
 mod member;
 
+use super::catalog::linked_segment;
 use super::wal_reader::{WalScan, names, read_full, streams};
 use crate::{ToolError, now_ms};
 use persistence::data_dir::{DataDir, KEPT, create_private_dir, kept};
@@ -127,8 +128,8 @@ impl Capture {
     /// files it needs was deleted meanwhile.
     fn link(&mut self, directory: &DataDir, scope: &Scope) -> Result<bool, ToolError> {
         self.add(directory, "node", "node")?;
-        let manifest = match newest_manifest(directory)? {
-            Some(manifest) => manifest,
+        let (manifest, file_names) = match newest_manifest(directory)? {
+            Some(newest) => newest,
             None => {
                 self.link_log(directory, scope)?;
                 return Ok(newest_manifest(directory)?.is_none());
@@ -142,7 +143,6 @@ impl Capture {
             return Ok(true);
         }
         let folder = directory.snapshot(manifest.id);
-        let file_names = manifest.files.iter().map(|(core, _)| snapshot_file_name(*core)).chain([MANIFEST_NAME.to_owned()]);
         for name in file_names {
             let folder = folder.file_name().and_then(|name| name.to_str()).expect("the name is ASCII");
             let name = format!("snap/{folder}/{name}");
@@ -181,6 +181,7 @@ impl Capture {
         match fs::hard_link(&from, &path) {
             Ok(()) => {
                 let bytes = fs::metadata(&path).map_err(ToolError::step(format!("cannot stat {}", path.display())))?.len();
+                let bytes = linked_segment(name).map_or(bytes, |segment| segment.bytes.into());
                 self.files.push(Source { name: name.to_owned(), path, bytes });
                 Ok(true)
             }
@@ -238,20 +239,29 @@ fn latest_clock(directory: &DataDir, node: NodeId, mut clock_ms: u64) -> Result<
     Ok(clock_ms)
 }
 
-/// The manifest of the newest complete snapshot.
-fn newest_manifest(directory: &DataDir) -> Result<Option<Manifest>, ToolError> {
+/// The manifest and file names of the newest complete snapshot.
+fn newest_manifest(directory: &DataDir) -> Result<Option<(Manifest, Vec<String>)>, ToolError> {
     let mut ids: Vec<u64> = names(&directory.snapshots())?.iter().filter_map(|name| snapshot_id(name)).collect();
     ids.sort_unstable();
     for id in ids.into_iter().rev() {
         let path = directory.manifest(id);
         let Some(bytes) = read_present(&path)? else { continue };
-        let manifest = Manifest::read(&bytes).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
-        let is_whole = |(core, bytes): &(u16, u64)| fs::metadata(directory.snapshot_file(id, *core)).is_ok_and(|data| data.len() == *bytes);
-        if manifest.files.iter().all(is_whole) {
-            return Ok(Some(manifest));
+        if let Some(complete) = complete_snapshot(&directory.snapshot(id), &bytes)? {
+            return Ok(Some(complete));
         }
     }
     Ok(None)
+}
+
+/// Decodes the manifest of the snapshot in `folder`, and names all its files. `None` if one is missing or has the wrong length.
+fn complete_snapshot(folder: &Path, manifest: &[u8]) -> Result<Option<(Manifest, Vec<String>)>, ToolError> {
+    let (manifest, links) =
+        Manifest::read_with_links(manifest).map_err(|error| ToolError::new(format!("{}/{MANIFEST_NAME} {error}", folder.display())))?;
+    let segments = links.unwrap_or_default().segments.into_iter().map(|segment| (segment.name(), segment.bytes.into()..=u64::MAX));
+    let files = manifest.files.iter().map(|&(core, bytes)| (snapshot_file_name(core), bytes..=bytes)).chain(segments);
+    let names = files.map(|(name, lengths)| lengths.contains(&fs::metadata(folder.join(&name)).ok()?.len()).then_some(name));
+    let names: Option<Vec<String>> = names.chain([Some(MANIFEST_NAME.to_owned())]).collect();
+    Ok(names.map(|names| (manifest, names)))
 }
 
 /// Reads a small file; `None` if it does not exist.

@@ -18,7 +18,7 @@ use super::progress::Progress;
 use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use base::clock::timestamp;
-use catalog::{Catalog, Kept, catalog_names, node_text};
+use catalog::{Catalog, Kept, catalog_names, linked_segment, node_text};
 use clap::{Args, Subcommand};
 use collect::{Capture, Scope, Source};
 use config::args::{human_bytes, read_given_keys};
@@ -144,12 +144,12 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let (mut packed, mut packed_bytes) = (0, 0);
     let mut bar = Progress::of_bytes("backup", capture.files.iter().map(|file| 2 * file.bytes).sum());
     for file in &capture.files {
-        let crc32c = checksum(&file.path, file.bytes)?;
+        let crc32c = checksum_of(file)?;
         bar.add(file.bytes);
-        let kept = match stored_files.get(&(file.name.as_str(), file.bytes, crc32c)) {
+        let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {
             Some(kept) => {
                 bar.add(file.bytes);
-                (*kept).clone()
+                Kept { name: file.name.clone(), ..(*kept).clone() }
             }
             None => {
                 let kept = put(&store, &catalog, file, crc32c, &mut bar)?;
@@ -198,10 +198,20 @@ pub(super) fn put_as(
     Ok(kept)
 }
 
-/// The files in a node's earlier backups, by name, length and checksum.
+/// A spill segment is not read, because its name has the checksum. Copying it verifies that.
+fn checksum_of(file: &Source) -> Result<u32, ToolError> {
+    linked_segment(&file.name).map_or_else(|| checksum(&file.path, file.bytes), |segment| Ok(segment.crc32c))
+}
+
+/// The part of a file's path that is the same in every backup. A spill segment can be in the folders of many snapshots.
+fn shared_name(path: &str) -> &str {
+    path.rsplit('/').next().filter(|name| linked_segment(name).is_some()).unwrap_or(path)
+}
+
+/// The files in a node's earlier backups, by [`shared_name`], length and checksum.
 pub(super) fn stored_files<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
     let files = known.iter().filter(|catalog| catalog.node == node).flat_map(|catalog| &catalog.files);
-    files.map(|file| ((file.name.as_str(), file.bytes, file.crc32c), file)).collect()
+    files.map(|file| ((shared_name(&file.name), file.bytes, file.crc32c), file)).collect()
 }
 
 /// Prints a backup as one line of JSON, which the gateway passes on.

@@ -1,6 +1,6 @@
 //! Compresses files into store objects and back, verifying the sizes and checksums in the catalog.
 
-use super::catalog::Kept;
+use super::catalog::{Kept, linked_segment};
 use super::store::Store;
 use super::wal_reader::read_full;
 use crate::ToolError;
@@ -43,7 +43,9 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
         let Measured { bytes, crc: stored_crc, .. } = encoder.finish().map_err(to_error())?;
         Ok((crc, (bytes, stored_crc)))
     })?;
-    if crc != kept.crc32c {
+    if crc != kept.crc32c && linked_segment(&kept.name).is_some() {
+        return Err(ToolError::new(format!("{} is damaged: checksum mismatch; stop the server and run `corewheel check`", kept.name)));
+    } else if crc != kept.crc32c {
         return Err(ToolError::new(format!("{} was modified by another program during the backup", path.display())));
     }
     (kept.stored_bytes, kept.stored_crc32c) = stored;

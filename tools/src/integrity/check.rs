@@ -4,7 +4,7 @@ use super::IntegrityError;
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, scan_wal};
 use config::args::human_bytes;
-use persistence::recovery::{RecoveryError, ReplayReport, dry_run};
+use persistence::recovery::{COLD_DAMAGE_ADVICE, RecoveryError, ReplayReport, dry_run};
 use shards::Db;
 use shards::wal::{FoundPart, Lsn, Manifest, PartMode, Plan, StreamId};
 use std::fmt::Write;
@@ -69,7 +69,7 @@ impl View {
         Some((part.gap_db()?, part.lsn))
     }
 
-    fn all_faults(&self, inventory: &Inventory) -> Vec<Fault> {
+    pub(super) fn all_faults(&self, inventory: &Inventory) -> Vec<Fault> {
         self.faults.iter().cloned().chain(self.scans.iter().filter_map(|scan| scan.fault(inventory))).collect()
     }
 }
@@ -102,6 +102,11 @@ impl Examined<'_> {
         Ok(self)
     }
 
+    /// The cold data that a start would load, but that is unreadable.
+    pub(super) fn cold_fault(&self) -> Option<&Fault> {
+        self.replay_fault.as_ref().filter(|fault| fault.why.ends_with(COLD_DAMAGE_ADVICE))
+    }
+
     /// The faults that prevent startup.
     pub(super) fn fatal_faults(&self) -> Vec<Fault> {
         self.inventory.faults.iter().chain(&self.replay_fault).cloned().chain(self.view.all_faults(self.inventory)).collect()
@@ -117,7 +122,8 @@ impl Examined<'_> {
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        if !self.fatal_faults().is_empty() || !self.tolerated_faults().is_empty() || self.replay.is_lossy() {
+        let has_damaged_segment = self.inventory.snapshots.iter().any(|manifest| self.inventory.segments.faults(manifest.id).count() > 0);
+        if has_damaged_segment || !self.fatal_faults().is_empty() || !self.tolerated_faults().is_empty() || self.replay.is_lossy() {
             return Verdict::Damaged;
         }
         let is_torn = self.view.scans.iter().any(|scan| matches!(scan.state, State::Torn { .. }));
@@ -131,7 +137,9 @@ impl Examined<'_> {
             let records: u64 = manifest.sections.iter().map(|section| section.count).sum();
             let bytes: u64 = manifest.files.iter().map(|(_, bytes)| bytes).sum();
             let path = self.inventory.directory.snapshot(manifest.id);
-            let _ = writeln!(out, "{}: {records} records, {}: ok", path.display(), human_bytes(bytes));
+            let state = if self.inventory.segments.faults(manifest.id).count() == 0 { "ok" } else { "damaged cold data" };
+            let _ = writeln!(out, "{}: {records} records, {}: {state}", path.display(), human_bytes(bytes));
+            out.extend(self.inventory.segments.faults(manifest.id).map(|fault| format!("{fault}\n")));
         }
         for generation in self.inventory.history.openings.keys() {
             let _ = writeln!(out, "{}: ok", self.inventory.directory.opening(*generation).display());
@@ -155,6 +163,9 @@ impl Examined<'_> {
                 writeln!(out, "torn: the next start will discard an incomplete last write; corruption of the last write looks the same")
             }
             (Verdict::Damaged, true) => writeln!(out, "damaged: the server can start; review the problems above, then take a snapshot"),
+            (Verdict::Damaged, false) if self.cold_fault().is_some() => {
+                writeln!(out, "damaged: the server stops when it reads this data. Copy {root} first")
+            }
             (Verdict::Damaged, false) => {
                 writeln!(out, "damaged: the server cannot start. Copy {root} first, then see `corewheel repair --help`")
             }

@@ -1,6 +1,7 @@
 //! Lists and validates a data directory's node file, generation manifests and snapshots, and finds the WALs that recovery needs.
 
 use super::IntegrityError;
+use super::segments::Segments;
 use config::keyring::Keyring;
 use persistence::data_dir::DataDir;
 use persistence::recovery::{History, Missing, RequiredStream};
@@ -48,6 +49,7 @@ pub(super) struct Inventory {
     pub(super) snapshots: Vec<Manifest>,
     /// Errors in the other snapshots.
     pub(super) snapshot_faults: Vec<Fault>,
+    pub(super) segments: Segments,
     /// Errors that prevent a start regardless of the WAL.
     pub(super) faults: Vec<Fault>,
     /// Prevents a server from starting meanwhile.
@@ -71,6 +73,7 @@ impl Inventory {
             history: History::default(),
             snapshots: Vec::new(),
             snapshot_faults: Vec::new(),
+            segments: Segments::default(),
             faults: Vec::new(),
             _lock: lock,
         };
@@ -97,7 +100,8 @@ impl Inventory {
         for id in ids {
             // A snapshot without a manifest was never completed, and is ignored.
             if list(&inventory.directory.snapshot(id))?.iter().any(|name| name == MANIFEST_NAME) {
-                match super::log_scan::read_snapshot(&inventory, id) {
+                let (read, folder) = (super::log_scan::read_snapshot(&inventory, id), inventory.directory.snapshot(id));
+                match read.and_then(|(manifest, links)| inventory.segments.verify(id, &folder, &links).map(|()| manifest)) {
                     Ok(manifest) => inventory.snapshots.push(manifest),
                     Err(fault) => inventory.snapshot_faults.push(fault),
                 }

@@ -8,10 +8,11 @@ use super::inventory::{Fault, Inventory, read_front};
 use crate::backup::wal_reader::each_chunk;
 use shards::Db;
 use shards::key::PARTITION_COUNT;
+use shards::snapshot::incremental::Item;
 use shards::snapshot::{SnapshotItem, Tally};
 use shards::wal::{
-    Blocks, Entry, FoundPart, FrameHeader, FrameKind, LogError, Lsn, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind,
-    StreamId, Tail, frame_at,
+    Blocks, Entry, FoundPart, FrameHeader, FrameKind, Links, LogError, Lsn, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader,
+    SegmentKind, StreamId, Tail, frame_at,
 };
 use std::fs::{self, File};
 use std::path::Path;
@@ -206,14 +207,14 @@ impl Visitor for Found {
     }
 }
 
-/// Verifies a whole snapshot. Returns its manifest, or the first fault.
-pub(super) fn read_snapshot(inventory: &Inventory, id: u64) -> Result<Manifest, Fault> {
+/// Verifies a snapshot without its spill segments. Returns its manifest and links, or the first fault.
+pub(super) fn read_snapshot(inventory: &Inventory, id: u64) -> Result<(Manifest, Links), Fault> {
     let path = inventory.directory.manifest(id);
     let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
-    let manifest = match Manifest::read(&bytes) {
-        Ok(read) if inventory.is_foreign(read.node) => return Err(Fault::new(path, 24, "it belongs to a different data directory")),
-        Ok(manifest) if manifest.id != id => return Err(Fault::new(path, 40, "it belongs to a different snapshot")),
-        Ok(manifest) => manifest,
+    let (manifest, links) = match Manifest::read_with_links(&bytes) {
+        Ok((read, _)) if inventory.is_foreign(read.node) => return Err(Fault::new(path, 24, "it belongs to a different data directory")),
+        Ok((manifest, _)) if manifest.id != id => return Err(Fault::new(path, 40, "it belongs to a different snapshot")),
+        Ok(read) => read,
         Err(error) => return Err(Fault::new(path, error.place, error.why)),
     };
     let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
@@ -224,7 +225,7 @@ pub(super) fn read_snapshot(inventory: &Inventory, id: u64) -> Result<Manifest, 
     for (core, bytes) in &manifest.files {
         read_snapshot_file(inventory, &manifest, *core, *bytes)?;
     }
-    Ok(manifest)
+    Ok((manifest, links.unwrap_or_default()))
 }
 
 fn read_snapshot_file(inventory: &Inventory, manifest: &Manifest, core: u16, bytes: u64) -> Result<(), Fault> {
@@ -264,8 +265,8 @@ struct Sections<'a> {
 
 impl Sections<'_> {
     fn take(&mut self, at: u64, mut payload: &[u8]) -> Result<(), LogError> {
-        while let Some(item) = SnapshotItem::take(&mut payload)? {
-            self.take_item(at, &item)?;
+        while let Some(item) = Item::take(&mut payload)? {
+            item.inner().map_or(Ok(()), |item| self.take_item(at, item))?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ mod inventory;
 mod log_scan;
 mod member;
 mod repair;
+mod segments;
 
 #[cfg(test)]
 mod tests;

@@ -13,8 +13,8 @@ use persistence::recovery::{FAILED_ENTRY_ADVICE, repair_marker};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    Body, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, Generation, GenerationManifest, Lsn, NodeId, Plan,
-    SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, entries, frame_at, frame_bytes, frame_header,
+    Body, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, Generation, GenerationManifest, Lsn, Manifest, NodeId,
+    Plan, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, entries, frame_at, frame_bytes, frame_header,
 };
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -44,6 +44,9 @@ const ALIGN_BYTES: u32 = 4096;
 /// completed steps and the repair can be retried.
 pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String, IntegrityError> {
     let examined = examine(&inventory).replayed()?;
+    if let Some(fault) = examined.cold_fault() {
+        return fall_back(&inventory, fault);
+    }
     match &examined.replay_fault {
         Some(fault) if !fault.why.ends_with(FAILED_ENTRY_ADVICE) => {
             return Err(IntegrityError(format!("{fault}\nThis error cannot be repaired automatically")));
@@ -83,6 +86,23 @@ pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String,
     report.extend(examined.replay.lines().map(|line| line + "\n"));
     report.push_str("The server can now start. Take a snapshot afterwards, and keep your copy until you have checked the data.\n");
     Ok(report)
+}
+
+/// Sets damaged spill segments aside, so that a start rejects their snapshots. Fails unless an older snapshot and the WAL have all data.
+fn fall_back(inventory: &Inventory, fault: &Fault) -> Result<String, IntegrityError> {
+    let faults = |manifest: &Manifest| inventory.segments.faults(manifest.id);
+    let (damaged, older) = inventory.snapshots.split_at(inventory.snapshots.iter().take_while(|each| faults(each).count() > 0).count());
+    let has_unlogged_data = damaged.iter().any(|manifest| inventory.segments.has_unlogged_data(manifest.id));
+    if has_unlogged_data || !View::of(inventory, older.first()).all_faults(inventory).is_empty() {
+        return Err(IntegrityError(format!("{fault}\nThis cannot be repaired: no older snapshot and WAL have the data")));
+    }
+    let mut report = String::new();
+    for Fault { file, .. } in damaged.iter().flat_map(faults) {
+        let kept = set_aside(file, true).and_then(|kept| sync_folder(file.parent().unwrap_or(file)).map(|()| kept));
+        let kept = kept.map_err(|error| IntegrityError(format!("{report}{error}")))?;
+        let _ = writeln!(report, "renamed {} to {}", file.display(), kept.display());
+    }
+    Ok(report + "The server can now start from older files, and no data is lost. Take a snapshot afterwards.\n")
 }
 
 /// Rejects damage that cutting a WAL cannot fix. Returns the directory's node ID.

@@ -1,5 +1,7 @@
 //! A server with several times its memory in data, on a disk that is slow, full, failing or corrupting, and that loses power.
 
+mod snapshots;
+
 use base::fault_injection::{SPILL_BUG, SpillBug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::cold::{set_disk_limit, with_all_cold};
@@ -216,7 +218,11 @@ fn a_power_loss_during_compaction_loses_nothing() {
         }
         run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
         run.read_all();
-        assert_eq!(run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>(), run.count("spill_file_bytes"), "seed {seed}");
+        // Recovery resumes the erasure.
+        run.world.pass(Duration::from_secs(2));
+        // The entry that extends a segment is counted before it is written. A leftover file would take at least 128 KiB.
+        let file_bytes = run.spill_files().iter().map(|(_, bytes)| bytes).sum::<u64>();
+        assert!(file_bytes.abs_diff(run.count("spill_file_bytes")) < 32 << 10, "seed {seed}");
     }
 }
 

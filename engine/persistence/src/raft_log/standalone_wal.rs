@@ -82,7 +82,7 @@ impl StandaloneWal {
         let mut positions = std::mem::take(&mut self.positions);
         let appended = visit_new_entries(batch, &(0..PARTITION_COUNT), &mut positions, |NewEntry { entry, is_new_to, .. }| {
             let partitions = if entry.partition == PARTITION_ALL { 0..PARTITION_COUNT } else { entry.partition..entry.partition + 1 };
-            let has_effect = entry.body != Body::Tick || entry.partition != PARTITION_ALL;
+            let has_effect = entry.body != Body::Tick || entry.partition != PARTITION_ALL || entry.is_erasure();
             let mut partitions = partitions.filter(|partition| has_effect && is_new_to(*partition));
             let written = partitions.try_for_each(|partition| self.segment(partition)?.append(entry));
             written.map_err(|error| format!("cannot write to {}: {error}", self.directory.log().display()))
@@ -127,7 +127,9 @@ impl StandaloneWal {
         }
         if let Some(mut manifest) = self.snapshot {
             manifest.log_start = vec![(StreamId { generation: Generation(self.generation.0 - 1), core: 0 }, Lsn(1))];
-            replace(&self.directory.manifest(manifest.id), &manifest.to_bytes())?;
+            let path = self.directory.manifest(manifest.id);
+            let (_, links) = Manifest::read_with_links(&std::fs::read(&path)?).map_err(io::Error::other)?;
+            replace(&path, &manifest.to_bytes_with(links.as_ref()))?;
         }
         let StandaloneWal { node, generation, earlier: (plan, earlier_ms), .. } = self;
         let (clock_ms, created_ms) =

@@ -12,6 +12,7 @@ use shards::Db;
 use shards::replay::Divergence;
 use shards::wal::{Entry, Lsn, PARTITION_ALL, StreamId};
 use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -37,6 +38,8 @@ struct Coordination {
     ready: HashSet<CoreId>,
     refusal: Option<RecoveryError>,
     report: ReplayReport,
+    /// In a dry run, whether each spill segment that was read is intact.
+    verified: HashMap<PathBuf, bool>,
 }
 
 /// One attempt, with one snapshot or with none.
@@ -143,6 +146,14 @@ impl RecoveryState {
 
     pub(crate) fn note_divergence(&self, stream: StreamId, lsn: Lsn, divergence: Divergence) {
         self.coordination().report.add(stream, lsn, divergence);
+    }
+
+    /// The result of `verify`, or of the first call for this file.
+    pub(crate) async fn verify_once<E>(&self, path: &Path, verify: impl Future<Output = Result<bool, E>>) -> Result<bool, E> {
+        if let Some(is_intact) = self.coordination().verified.get(path) {
+            return Ok(*is_intact);
+        }
+        verify.await.inspect(|is_intact| _ = self.coordination().verified.insert(path.to_owned(), *is_intact))
     }
 
     fn coordination(&self) -> MutexGuard<'_, Coordination> {

@@ -70,10 +70,13 @@ pub fn dry_run_member(directory: &DataDir, keys: &Keyring, log: &Log) -> Result<
     let snapshot_bytes = folder.as_deref().map_or(0, folder_bytes);
     let mut runner = TaskRunner::new(Settings { keys: keys.clone(), ..Settings::default() })?;
     let slices = SlotMap::new(slices_to_fit(snapshot_bytes).max(MEMBER_SLICES));
+    let progress = Arc::new(RecoveryState::none());
     for slice in slices.cores() {
-        let (directory, folder) = (directory.clone(), folder.clone());
+        runner.shard = empty_shard();
+        let (directory, folder, progress) = (directory.clone(), folder.clone(), progress.clone());
         let load = Task::new(FileOwner::Load, |task| async move {
-            load_snapshot(&task, &directory, folder.as_deref(), slices.partitions_of(slice), &RecoveryState::none()).await
+            task.set_read_only();
+            load_snapshot(&task, &directory, folder.as_deref(), slices.partitions_of(slice), &progress).await
         });
         let mut positions = Position::all_after(runner.run(load.numbered_from(u64::from(slice.0) << 32))?.as_ref());
         let (shard, partitions, mut applied) = (&mut runner.shard, slices.partitions_of(slice), Ok(()));
@@ -107,7 +110,7 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
             let scope = ReplayScope::new(slices.partitions_of(slice), base);
             if let Some(manifest) = base {
                 match scope.place(&reader, manifest, &replayed).await {
-                    Err(damage @ RecoveryError::Damaged(_)) => {
+                    Err(damage) if damage.allows_fallback() => {
                         (attempt, snapshot_error) = (attempt + 1, Some(damage));
                         continue 'snapshots;
                     }
@@ -142,6 +145,8 @@ struct TaskRunner {
 
 impl TaskRunner {
     fn new(settings: Settings) -> Result<TaskRunner, RecoveryError> {
+        // Every spill segment of a snapshot stays open. If the limit stays too low, opening one reports it.
+        _ = netio::placement::raise_descriptor_limit(1 << 20);
         let kernel = Epoll::open(Options::default(), None).map_err(|error| RecoveryError::Machine(error.to_string()))?;
         Ok(TaskRunner { kernel, shard: empty_shard(), settings: Arc::new(settings) })
     }

@@ -6,6 +6,11 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// Ends the description of damage to cold data that only a dry run finds.
+pub const COLD_DAMAGE_ADVICE: &str = "run `corewheel repair`, restore a backup, or delete these keys and run BGREWRITEAOF";
+/// Ends the description of a damaged spill segment whose snapshot has unlogged data.
+pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, or remove its folder to accept the loss";
+
 /// Why recovery failed. No existing file was changed, except that incomplete ones may have been deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryError {
@@ -51,6 +56,11 @@ pub struct Loss {
 }
 
 impl RecoveryError {
+    /// Whether a start that meets this error in a snapshot tries the previous one.
+    pub(crate) fn allows_fallback(&self) -> bool {
+        matches!(self, RecoveryError::Damaged(Damage { why, .. }) if !why.ends_with(COLD_DAMAGE_ADVICE) && !why.ends_with(UNLOGGED_ADVICE))
+    }
+
     /// A corrupt or missing file.
     pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> RecoveryError {
         RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })

@@ -9,8 +9,8 @@ use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    FeatureLevel, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind,
-    StreamId, opening_generation, segment_of, snapshot_file_core, snapshot_id,
+    FeatureLevel, Generation, GenerationManifest, LinkedSegment, Lsn, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader,
+    SegmentKind, StreamId, opening_generation, segment_of, snapshot_file_core, snapshot_id,
 };
 use std::io;
 use std::path::Path;
@@ -205,7 +205,7 @@ async fn list_finished(ctx: &TaskContext, path: &Path) -> Result<Vec<Listed>, Re
 pub(crate) async fn delete_snapshot(ctx: &TaskContext, directory: &DataDir, id: u64) -> Result<(), FileFailure> {
     let folder = directory.snapshot(id);
     let files = ctx.list(&folder).await?;
-    let is_ours = |name: &str| name.ends_with(UNFINISHED) || snapshot_file_core(name).is_some();
+    let is_ours = |name: &str| name.ends_with(UNFINISHED) || snapshot_file_core(name).is_some() || LinkedSegment::of_name(name).is_some();
     for file in files.iter().filter(|file| is_ours(&file.name)) {
         ctx.unlink(&folder.join(&file.name)).await?;
     }
@@ -259,7 +259,7 @@ async fn read_node(ctx: &TaskContext, directory: &DataDir, level: FeatureLevel) 
     let bytes = read_front(ctx, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
         Ok((header, _)) if header.kind == SegmentKind::Node => {
-            let is_current = [level, FeatureLevel::LATEST].iter().any(|level| bytes[..] == header.to_bytes_at(*level));
+            let is_current = (level.0..=FeatureLevel::LATEST.0).any(|level| bytes[..] == header.to_bytes_at(FeatureLevel(level)));
             Ok((header.node, (!is_current).then(|| header.to_bytes_at(level).to_vec())))
         }
         Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "wrong file type")),

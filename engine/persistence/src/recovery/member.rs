@@ -78,6 +78,7 @@ pub async fn load_snapshot(
         return Err(damaged(0, "it does not list every partition exactly once"));
     }
     if partitions.start == 0 {
+        crate::spill::note_snapshots(task, folder).await;
         progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
     }
     let keys = task.with_shard(|state| state.settings.keys.clone()).await;

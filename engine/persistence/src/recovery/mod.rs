@@ -10,6 +10,7 @@
 //! Files of earlier generations are never modified.
 
 mod chunks;
+mod cold_load;
 mod coordination;
 mod dry_run;
 mod error;
@@ -28,7 +29,8 @@ pub use dry_run::{dry_run, dry_run_member};
 pub use report::{FAILED_ENTRY_ADVICE, ReplayReport, repair_marker};
 
 pub(crate) use chunks::Chunks;
-pub use error::{Damage, Loss, RecoveryError};
+pub(crate) use error::UNLOGGED_ADVICE;
+pub use error::{COLD_DAMAGE_ADVICE, Damage, Loss, RecoveryError};
 pub(crate) use inventory::delete_snapshot;
 pub use log_scan::cut_text;
 pub use member::{delete_superseded, load_snapshot};
@@ -169,7 +171,8 @@ impl Start {
     async fn recover(self) -> Result<Recovered, Failed> {
         let loading = self.server.recovery();
         if self.is_first() {
-            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
+            let spills = self.ctx.with_shard(|state| state.shard.spills()).await;
+            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::initial(spills) };
             let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
             if !self.server.is_member() {
                 self.refuse_member_directory().await?;
@@ -191,8 +194,10 @@ impl Start {
             let scope = ReplayScope::new(self.placement.partitions_of(self.me), base);
             let Some(manifest) = base else { break (base, decision, scope) };
             let placed = scope.place(&reader, manifest, loading).await;
-            if let Err(other @ (RecoveryError::Machine(_) | RecoveryError::InUse(_) | RecoveryError::Key { .. })) = placed {
-                return Err(other.into());
+            if let Err(error) = &placed
+                && !error.allows_fallback()
+            {
+                return Err(error.clone().into());
             }
             loading.report_loaded(attempt, placed.err());
             snapshot_error = self.ctx.until(|| loading.placed(attempt, self.placement)).await?;
@@ -222,6 +227,7 @@ impl Start {
             for id in &inventory.unfinished {
                 delete_snapshot(&self.ctx, &self.directory, *id).await.map_err(RecoveryError::from)?;
             }
+            crate::spill::note_snapshots(&self.ctx, &self.directory.snapshots()).await;
             // Newer snapshots that failed to load are not retained.
             self.server.snapshots().open(&inventory.snapshots[attempt..], inventory.snapshot_next);
             loading.publish_identity(NodeIdentity { node: inventory.node, generation: inventory.generation, clock_ms });

@@ -1,15 +1,20 @@
 //! Loads snapshot records into the shards that now own their partitions.
 
-use super::chunks::Chunks;
+use super::chunks::{Chunks, read_whole};
+use super::cold_load::ColdLoader;
 use super::coordination::RecoveryState;
 use super::error::RecoveryError;
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
 use super::slices::load_slice;
 use crate::codec::{DecodeError, Decoder};
+use crate::spill::Adopter;
 use netio::Aligned;
+use shards::snapshot::incremental::Item;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
-use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name};
+use shards::wal::{
+    Blocks, FrameHeader, LogError, MANIFEST_NAME, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name,
+};
 use shards::{Db, Key, PartitionId, Shard};
 use std::path::Path;
 
@@ -21,6 +26,8 @@ struct SnapshotLoader {
     blocks: Option<Blocks>,
     decoder: Option<Decoder>,
     wrong_key: Option<u32>,
+    /// Present if the file is incremental.
+    cold: Option<ColdLoader>,
     /// This core's sections in the file, in the order of partitions.
     sections: Vec<Section>,
     /// The current section, if it belongs to this core.
@@ -88,10 +95,15 @@ impl ReplayScope {
             return Err(RecoveryError::Key { file: path, why });
         };
         let left = sections.len();
+        let cold = match SegmentHeader::is_incremental(header.as_deref().unwrap_or_default()) {
+            true => Some(cold_loader(reader, folder, left == read.partitions.len()).await?),
+            false => None,
+        };
         let mut loader = SnapshotLoader {
             blocks: Some(Blocks::begin(&read, seed)),
             decoder: Some(decoder),
             wrong_key: None,
+            cold,
             sections,
             active: None,
             tally: Tally::default(),
@@ -111,6 +123,9 @@ impl ReplayScope {
             let Some(mut bytes) = next else { break };
             while from < bytes.len() && loader.wants_input() {
                 (loader, bytes, from) = reader.ctx.with_shard(move |state| loader.feed(bytes, from, state.shard)).await;
+                if let Some(cold) = loader.cold.take() {
+                    loader.cold = Some(cold.drain(reader, &path, loading).await?);
+                }
                 loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
             }
             from = 0;
@@ -125,9 +140,16 @@ impl ReplayScope {
         match loader.error {
             Some(error) => Err(refused(&error)),
             None if loader.left > 0 => Err(refused(&LogError { place: chunks.bytes(), why: "it ends before its last section".into() })),
-            None => Ok(()),
+            None => loader.cold.map_or(Ok(()), |cold| cold.finish(reader)),
         }
     }
+}
+
+async fn cold_loader(reader: &Reader, folder: &Path, is_only_reader: bool) -> Result<ColdLoader, RecoveryError> {
+    let path = folder.join(MANIFEST_NAME);
+    let read = Manifest::read_with_links(&read_whole(&reader.ctx, &path).await?);
+    let (_, links) = read.map_err(|error| RecoveryError::damaged(reader.directory.root(), path, error.place, error.why))?;
+    Ok(ColdLoader::new(Adopter::new(&reader.ctx, &reader.directory, folder, links.unwrap_or_default(), is_only_reader).await))
 }
 
 impl SnapshotLoader {
@@ -139,12 +161,18 @@ impl SnapshotLoader {
     fn feed(mut self, bytes: Aligned, from: usize, shard: &mut Shard) -> (SnapshotLoader, Aligned, usize) {
         let mut blocks = self.blocks.take().expect("put back below");
         let mut decoder = self.decoder.take().expect("put back below");
+        let mut unfed = 0;
         let (fed, len) = load_slice(&bytes[from..], shard, |piece, shard| {
+            // Queued items are outside the shard's memory, so they end the slice.
+            if self.cold.as_ref().is_some_and(ColdLoader::has_queued) {
+                unfed += piece.len();
+                return Ok(());
+            }
             blocks.feed(piece, &mut |header, stored| self.take(header, stored, &mut decoder, shard))
         });
         (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
         self.error = fed.err();
-        (self, bytes, from + len)
+        (self, bytes, from + len - unfed)
     }
 
     fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, shard: &mut Shard) -> Result<(), LogError> {
@@ -156,7 +184,7 @@ impl SnapshotLoader {
             }
             error.into_error()
         })?;
-        while let Some(item) = SnapshotItem::take(&mut left)? {
+        while let Some(item) = Item::take(&mut left)? {
             items.push(item);
         }
         // The keys of upcoming items, hashed when their buckets were prefetched.
@@ -164,7 +192,7 @@ impl SnapshotLoader {
         for (index, item) in items.iter().enumerate() {
             let key = ahead[index % AHEAD].take();
             if self.active.is_some()
-                && let Some(next @ SnapshotItem::Record { db, .. }) = items.get(index + AHEAD)
+                && let Some(next @ SnapshotItem::Record { db, .. }) = items.get(index + AHEAD).and_then(Item::inner)
                 && let Some(key) = next.key()
             {
                 let key = shard.key(key);
@@ -176,8 +204,13 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_item(&mut self, at: u64, item: &SnapshotItem<'_>, key: Option<Key<'_>>, shard: &mut Shard) -> Result<(), LogError> {
+    fn take_item(&mut self, at: u64, outer: &Item<'_>, key: Option<Key<'_>>, shard: &mut Shard) -> Result<(), LogError> {
         let wrong = |why: &'static str| Err(LogError { place: 0, why: why.into() });
+        let item = match (outer, &mut self.cold) {
+            (Item::Plain(item), _) | (Item::Cold(_, item), Some(_)) => item,
+            (Item::Segment(_), Some(cold)) => return cold.take(outer, 0, shard),
+            (_, None) => return wrong("a reference to cold data needs format version 5"),
+        };
         if let SnapshotItem::SectionStart { partition, as_of, clock_ms } = *item {
             // A section may have been restarted. Only the copy at the manifest's offset is valid.
             self.active = self.sections.iter().find(|section| section.partition == partition && section.at == at).cloned();
@@ -198,7 +231,12 @@ impl SnapshotLoader {
                 shard.load_ahead(db, PartitionId(section.partition), left as usize);
             }
             self.placed += u64::from(loaded.extent != Extent::Next);
-            return shard.load(&loaded, key, section.clock_ms);
+            if let Item::Plain(_) = outer {
+                return shard.load(&loaded, key, section.clock_ms);
+            }
+        }
+        if let (Some(cold), SnapshotItem::Record { .. } | SnapshotItem::Store { .. }) = (&mut self.cold, item) {
+            return cold.take(outer, section.clock_ms, shard);
         }
         match *item {
             SnapshotItem::Slice { .. } => Ok(()),

@@ -253,6 +253,11 @@ impl Snapshots {
         self.begun.fetch_add(1, Ordering::Release);
     }
 
+    /// Whether the snapshot in progress is a WAL rewrite.
+    pub(super) fn is_rewrite(&self) -> bool {
+        self.coordination().current.as_ref().is_some_and(|current| current.rewrites)
+    }
+
     /// The ID of the snapshot in progress.
     pub(crate) fn id(&self) -> Option<u64> {
         Some(self.coordination().current.as_ref()?.id)

@@ -4,6 +4,7 @@ use super::coordination::{CoreOutputs, RetainedSnapshot};
 use crate::data_dir::DataDir;
 use crate::recovery::delete_snapshot;
 use crate::server::Server;
+use crate::spill::note_snapshots;
 use crate::task::TaskContext;
 use base::slot_map::SlotMap;
 use netio::FileFailure;
@@ -57,6 +58,11 @@ impl Coordinator {
                 Some(why)
             }
         };
+        if !self.server.is_member() {
+            note_snapshots(&self.ctx, &self.directory.snapshots()).await;
+        } else if failure.is_none() {
+            note_snapshots(&self.ctx, &self.directory.snapshot(self.id)).await;
+        }
         self.end(failure, announced);
     }
 
@@ -92,7 +98,13 @@ impl Coordinator {
             sections,
             log_start,
         };
-        self.ctx.write_file(&self.directory.manifest(self.id), &manifest.to_bytes()).await?;
+        let links = files.iter_mut().filter_map(|file| file.links.take()).reduce(|mut all, links| {
+            all.has_unlogged_data |= links.has_unlogged_data;
+            all.live_bytes += links.live_bytes;
+            all.segments.extend(links.segments);
+            all
+        });
+        self.ctx.write_file(&self.directory.manifest(self.id), &manifest.to_bytes_with(links.as_ref())).await?;
         self.ctx.sync_directory(&self.directory.snapshots()).await?;
         if let Some(raft) = raft {
             let snapshot = replication::Snapshot {

@@ -6,17 +6,20 @@ use crate::data_dir::DataDir;
 use crate::recovery::Chunks;
 use crate::scan_lock::Scanner;
 use crate::server::{Server, ShardState};
+use crate::spill::{Linker, SpillLog};
 use crate::task::{Answer, Open, TaskContext};
 use crate::wal::replicated::{Position, Positions};
 use config::compression::Compression;
 use config::keyring::Keyring;
+use config::settings::extended::DISK_SPILL_ALL;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
+use shards::snapshot::incremental::Item;
 use shards::snapshot::{SnapshotItem, Step, Tally};
 use shards::stores::{self, partition_of};
 use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
-    Blocks, FrameFlags, FrameSpec, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, StreamId, frame_bytes,
-    frame_header,
+    Blocks, FeatureLevel, FrameFlags, FrameSpec, Links, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind,
+    StreamId, frame_bytes, frame_header,
 };
 use shards::{LIBRARIES_AT, PartitionId};
 use std::cell::RefCell;
@@ -66,6 +69,8 @@ pub(crate) struct Written {
     pub(crate) core: u16,
     pub(crate) bytes: u64,
     pub(crate) sections: Vec<Section>,
+    /// Present if the file is incremental.
+    pub(crate) links: Option<Links>,
     /// All writes in the file were logged before this LSN.
     pub(crate) end: Lsn,
     /// Once the file is reported as written, an upper bound on the timestamps of the entries it reflects, on any core.
@@ -106,24 +111,52 @@ impl ShardSnapshot {
     /// Writes and verifies the file.
     pub(super) async fn write(self) -> Result<Written, Ended> {
         let path = self.directory.snapshot_file(self.id, self.stream.core);
-        let mut output = self.create(&path).await?;
+        let mut linker = self.linker().await;
+        let mut output = self.create(&path, linker.is_some()).await?;
         let mut sections = Vec::new();
         for partition in self.partitions.clone() {
+            while let Some(linker) = &mut linker
+                && linker.link_next(&mut output.items).await
+                && !self.snapshots().is_cancelled()
+            {}
             sections.push(self.write_section(partition, &mut output).await?);
         }
         SnapshotItem::End { sections: sections.len() as u16 }.encode(&mut output.items);
         let bytes = output.finish().await?;
         let end = self.ctx.with_shard(|state| Lsn(state.wal_buffer.last().0 + 1)).await;
-        self.verify(&path, bytes).await?;
+        self.verify(&path, bytes, &mut linker).await?;
+        let links = match &mut linker {
+            Some(linker) => {
+                let logs_all = self.server.is_member() || self.ctx.with_shard(|state| state.wal_buffer.ladder().logs_all()).await;
+                Some(Links { has_unlogged_data: !logs_all, ..linker.finish().await? })
+            }
+            None => None,
+        };
         let clock_ms = sections.iter().map(|section| section.clock_ms).max().unwrap_or(0);
-        Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms, indexes: (0, 0) })
+        Ok(Written { core: self.stream.core, bytes, sections, links, end, clock_ms, indexes: (0, 0) })
     }
 
     fn snapshots(&self) -> &Snapshots {
         self.server.snapshots()
     }
 
-    async fn create(&self, path: &Path) -> Result<Output, FileFailure> {
+    /// `None` unless the snapshot is incremental.
+    async fn linker(&self) -> Option<Linker> {
+        let inspect = |state: &mut ShardState<'_>| {
+            Some((SpillLog::of(state.shard)?, state.shard.feature_level(), DISK_SPILL_ALL.text(state.settings) == "yes"))
+        };
+        let (log, level, spills_all) = self.ctx.with_shard(inspect).await?;
+        if level < FeatureLevel::V5 {
+            if self.stream.core == 0 && self.server.is_member() {
+                tracing::info!("snapshots copy all cold data until `corewheel cluster finalize-upgrade`");
+            }
+            return None;
+        }
+        let verifies_all = self.snapshots().is_rewrite() || self.server.raft().is_some_and(replication::Handle::has_damaged_snapshot);
+        Some(Linker::new(self.ctx.clone(), log, self.directory.snapshot(self.id), verifies_all, spills_all))
+    }
+
+    async fn create(&self, path: &Path, is_incremental: bool) -> Result<Output, FileFailure> {
         let open = self.ctx.create(path, 0).await?;
         let header = SegmentHeader {
             kind: SegmentKind::Snapshot,
@@ -139,7 +172,7 @@ impl ShardSnapshot {
             room_bytes: 0,
         };
         let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
-        buffer.extend_from_slice(&header.to_bytes());
+        buffer.extend_from_slice(&if is_incremental { header.to_bytes_at(FeatureLevel::V5) } else { header.to_bytes() });
         self.ctx.ask(FileRequest::Write { file: open.file, at: 0, buffer, sync: false }).await?;
         Ok(Output {
             ctx: self.ctx.clone(),
@@ -177,6 +210,8 @@ impl ShardSnapshot {
                             None => Position { next: (generation, Lsn(state.wal_buffer.last().0 + 1)), clock_ms },
                         };
                         state.shard.snapshot_begin(PartitionId(partition), position.clock_ms);
+                        // This has no effect while no segment is linked.
+                        state.shard.snapshot_set_incremental();
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| state.shard.libraries().clone());
                         let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| state.shard.system_records().clone());
                         let stores = state.shard.stores().snapshot(|id| partition_of(id).0 == partition);
@@ -260,21 +295,28 @@ impl ShardSnapshot {
         }
     }
 
-    /// Writes versioned stores, one chunk per event-loop iteration.
+    /// Writes versioned stores, about one full chunk per event-loop iteration.
     async fn write_stores(&self, mut stores: stores::Snapshot, output: &mut Output) -> Result<(), Ended> {
+        stores.set_incremental();
+        let mut step_bytes = 0;
         loop {
             while stores.awaits_disk() {
                 self.ctx.sleep().await;
             }
-            let Some((id, chunk)) = stores.next() else { return Ok(()) };
+            let Some((id, chunk, location)) = stores.next_chunk() else { return Ok(()) };
             if self.snapshots().is_cancelled() {
                 return Err(Ended::Cancelled);
             }
-            SnapshotItem::Store { db: shards::Db(id.db), name: &id.name, chunk: &chunk }.encode(&mut output.items);
+            let item = SnapshotItem::Store { db: shards::Db(id.db), name: &id.name, chunk: &chunk };
+            location.map_or(Item::Plain(item), |location| Item::Cold(location, item)).encode(&mut output.items);
             if output.items.len() >= BLOCK_BYTES_TARGET {
                 output.seal().await?;
             }
-            self.ctx.yield_now().await;
+            step_bytes += if location.is_some() { STEP_BYTES / STEP_RECORDS } else { STEP_BYTES };
+            if step_bytes >= STEP_BYTES {
+                step_bytes = 0;
+                self.ctx.yield_now().await;
+            }
         }
     }
 
@@ -287,7 +329,7 @@ impl ShardSnapshot {
     }
 
     /// Reads the file back, bypassing the page cache if possible. Checks every checksum and each section's count and digest.
-    async fn verify(&self, path: &Path, bytes: u64) -> Result<(), Ended> {
+    async fn verify(&self, path: &Path, bytes: u64, linker: &mut Option<Linker>) -> Result<(), Ended> {
         let failed = |error: &LogError| Ended::Failed(format!("{} failed verification: {error}", path.display()));
         let mut chunks = Chunks::open(&self.ctx, path, 0, true).await?;
         if chunks.bytes() != bytes {
@@ -310,7 +352,9 @@ impl ShardSnapshot {
             for slice in chunk[from..].chunks(VERIFY_BYTES) {
                 let fed = reading.feed(slice, &mut |header, stored| {
                     let mut items = decoder.open(header, stored).map_err(DecodeError::into_error)?;
-                    while let Some(item) = SnapshotItem::take(&mut items)? {
+                    while let Some(item) = Item::take(&mut items)? {
+                        linker.iter_mut().for_each(|linker| linker.count(&item));
+                        let Some(&item) = item.inner() else { continue };
                         tally.add(&item)?;
                         match item {
                             SnapshotItem::SectionEnd { .. } => sections += 1,

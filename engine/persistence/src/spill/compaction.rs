@@ -1,14 +1,18 @@
 //! Frees a segment by copying its live entries to the active one.
 
 use super::log::State;
-use super::segment::{Segment, next_header, stored_bytes};
-use super::slots::Location;
+use super::segment::{Segment, stored_bytes};
 use base::fault_injection::{SpillBug, spill_bug};
 use netio::Aligned;
+use shards::cold::{Location, SpillId};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Range;
 
 /// Bytes processed per event-loop iteration: about 30 µs if all are live.
 const STEP_BYTES: usize = 32 << 10;
+/// IDs looked up per event-loop iteration. Each is a cache miss.
+const STEP_ENTRIES: usize = 256;
 /// Compacting a segment with a smaller fraction of unused space might free nothing, because the copies are padded too.
 const GARBAGE_DIVISOR_MIN: u32 = 16;
 /// A segment with a smaller fraction of live entries is compacted even if space is plentiful.
@@ -17,10 +21,13 @@ const LIVE_DIVISOR_CHEAP: u32 = 8;
 /// The compaction of one segment, a chunk at a time.
 pub(super) struct Compaction {
     pub(super) segment: u32,
-    /// The index of the boundary at which the current chunk starts.
-    boundary: usize,
-    /// The chunk, once it has been read, and the position in it.
-    chunk: Option<(Aligned, usize)>,
+    /// How many of the segment's IDs have been looked up.
+    listed: usize,
+    /// The offset, length and ID of the entries that were live then, and are not copied yet.
+    queue: BinaryHeap<Reverse<(u32, u32, SpillId)>>,
+    /// The part of the file that was last requested, and its bytes.
+    extent: Range<u32>,
+    chunk: Aligned,
     is_reading: bool,
 }
 
@@ -35,63 +42,70 @@ pub(super) enum Need {
 }
 
 impl State {
-    /// The segments that are complete on disk.
+    /// The segments that are complete on disk, and gain no more entries.
     pub(super) fn finished_segments(&self) -> impl Iterator<Item = (u32, &Segment)> {
         let is_finished =
             |number| ![self.active, self.spare].contains(&Some(number)) && self.blocks.iter().all(|block| block.segment != number);
-        self.segments.iter().map(|(number, segment)| (*number, segment)).filter(move |(number, _)| is_finished(*number))
+        let loaded = self.segments.iter().filter(|(_, segment)| !segment.is_loading || spill_bug(SpillBug::LoadingSegmentFreed));
+        loaded.map(|(number, segment)| (*number, segment)).filter(move |(number, _)| is_finished(*number))
     }
 }
 
 impl Compaction {
     /// Starts on the emptiest segment that is worth it. `is_urgent` if space is short.
     pub(super) fn begin(state: &State, is_urgent: bool) -> Option<Compaction> {
-        let is_worthwhile = |&Segment { live_bytes, file_bytes, must_compact, .. }: &Segment| {
-            must_compact
-                || live_bytes <= if is_urgent { file_bytes - file_bytes / GARBAGE_DIVISOR_MIN } else { file_bytes / LIVE_DIVISOR_CHEAP }
+        let is_worthwhile = |&Segment { live_bytes, file_bytes, must_compact, .. }: &Segment| match is_urgent {
+            _ if must_compact => true,
+            true => live_bytes <= file_bytes - file_bytes / GARBAGE_DIVISOR_MIN,
+            // A snapshot would have to read the copies.
+            false => !state.is_linking && live_bytes <= file_bytes / LIVE_DIVISOR_CHEAP,
         };
         let candidates = state.finished_segments().filter(|(_, segment)| segment.live_bytes > 0 && is_worthwhile(segment));
         let (segment, _) = candidates.min_by_key(|(_, segment)| (u64::from(segment.live_bytes) << 16) / u64::from(segment.file_bytes))?;
-        Some(Compaction { segment, boundary: 0, chunk: None, is_reading: false })
+        Some(Compaction { segment, listed: 0, queue: BinaryHeap::new(), extent: 0..0, chunk: Aligned::with_capacity(0), is_reading: false })
     }
 
     /// Whether it has yet to take its first step.
     pub(super) fn is_new(&self) -> bool {
-        self.boundary == 0 && self.chunk.is_none() && !self.is_reading
+        self.listed == 0
     }
 
     /// Takes the bytes that [`Need::Read`] asked for.
     pub(super) fn take_chunk(&mut self, bytes: Aligned) {
-        (self.chunk, self.is_reading) = (Some((bytes, 0)), false);
+        (self.chunk, self.is_reading) = (bytes, false);
     }
 
     /// Copies a few entries. Fails if a live one is damaged.
     pub(super) fn step(&mut self, state: &mut State) -> Result<Need, String> {
         let segment = &state.segments[&self.segment];
-        let (file, start) = (segment.file.clone(), segment.boundaries[self.boundary]);
         if self.is_reading {
             return Ok(Need::Wait);
         } else if segment.live_bytes == 0 {
             return Ok(Need::Nothing);
+        } else if self.listed < segment.entries.len() {
+            let located = segment.entries[self.listed..].iter().take(STEP_ENTRIES).filter_map(|id| Some((state.slots.get(*id)?, *id)));
+            self.queue.extend(located.filter(|(at, _)| at.segment == self.segment).map(|(at, id)| Reverse((at.offset, at.len, id))));
+            self.listed += STEP_ENTRIES;
+            return Ok(Need::Step);
         }
-        let Some((bytes, position)) = &mut self.chunk else {
-            let end = *segment.boundaries.get(self.boundary + 1).ok_or_else(|| file.damage(start, "an earlier entry is missing"))?;
-            self.is_reading = true;
-            return Ok(Need::Read(start..end));
-        };
-        let until = *position + STEP_BYTES;
-        while *position < until {
-            // Damage to a header hides the rest of the chunk. That shows at the segment's end, if any of it was live.
-            let Some((at, id, len)) = next_header(bytes, *position).filter(|(.., len)| *len as usize <= bytes.len()) else {
-                (self.chunk, self.boundary) = (None, self.boundary + 1);
-                break;
-            };
-            let here = Location { segment: self.segment, offset: start + at as u32, len };
-            let is_live = state.slots.get(id).is_some_and(|location| location == here || spill_bug(SpillBug::CompactionRevivesEntry));
-            if is_live && !state.relocate(id, &file.decode(id, here, bytes, start)?) {
-                return Ok(Need::Wait);
+        let (file, mut bytes) = (segment.file.clone(), 0);
+        assert!(!self.queue.is_empty(), "every live entry is queued");
+        while bytes < STEP_BYTES
+            && let Some(&Reverse((offset, len, id))) = self.queue.peek()
+        {
+            let here = Location { segment: self.segment, offset, len };
+            if state.slots.get(id).is_some_and(|location| location == here || spill_bug(SpillBug::CompactionRevivesEntry)) {
+                let Range { start, end } = file.extent(here);
+                if end > self.extent.end {
+                    (self.extent, self.is_reading) = (start..end.max(start + state.space.block_bytes), true);
+                    return Ok(Need::Read(self.extent.clone()));
+                }
+                if !state.relocate(id, &file.decode(here, &self.chunk, self.extent.start)?) {
+                    return Ok(Need::Wait);
+                }
             }
-            *position = at + stored_bytes(len) as usize;
+            self.queue.pop();
+            bytes += stored_bytes(len) as usize;
         }
         Ok(Need::Step)
     }

@@ -7,14 +7,15 @@ use super::SpillLog;
 use super::compaction::{Compaction, Need};
 use super::log::{Stage, State, read_error};
 use super::reads::ReadId;
-use super::segment::{SUFFIX, Segment, SegmentFile, buffer_for};
-use super::slots::Location;
+use super::segment::{Segment, SegmentFile, buffer_for, file_name};
 use crate::task::Outcome;
+use crate::wal::FileOwner;
 
 use base::fault_injection::{SpillBug, spill_bug};
 use base::slot_map::CoreId;
 use netio::file::Space;
 use netio::{Aligned, FileDone, FileRequest, Kernel, MonotonicNs};
+use shards::cold::Location;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,8 +25,6 @@ use std::sync::atomic::Ordering::Relaxed;
 /// [`netio::file::FILE_REQUESTS_MAX`].
 const REQUESTS_FOR_READS_MAX: usize = 160;
 const REQUESTS_MAX: usize = 176;
-/// The top byte of its file requests' tokens, which no [`FileOwner`](crate::wal::FileOwner) has.
-const TOKEN_MARK: u64 = 0xFF << 56;
 const RETRY_NS: u64 = 1_000_000_000;
 /// Segments leave this fraction of the file system free for the WAL, within the limit.
 const HEADROOM_DIVISOR: u64 = 20;
@@ -44,7 +43,6 @@ struct Io {
     folder: PathBuf,
     requests: BTreeMap<u64, Pending>,
     request_next: u64,
-    segment_next: u32,
     is_creating: bool,
     /// Segments whose files are being deleted.
     deletions: usize,
@@ -62,7 +60,7 @@ enum Pending {
     Chunk,
     MakeFolder,
     CheckSpace,
-    Create(PathBuf),
+    Create(u32, PathBuf),
     Unlink { file_bytes: u32 },
     Close,
 }
@@ -75,7 +73,6 @@ impl SpillDriver {
             folder,
             requests: BTreeMap::new(),
             request_next: 0,
-            segment_next: 0,
             is_creating: false,
             deletions: 0,
             compaction: None,
@@ -154,21 +151,16 @@ impl SpillDriver {
         self.review();
     }
 
-    /// Whether a file request was made by a driver.
-    pub fn owns(token: u64) -> bool {
-        token & TOKEN_MARK == TOKEN_MARK
-    }
-
     /// Takes the completion of a file request. Returns whether requests that wait for a read should ask again.
-    pub fn take_file(&mut self, kernel: &mut impl Kernel, token: u64, outcome: Outcome) -> bool {
+    pub fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
         let (state, io) = (&mut *self.log.lock(), &mut self.io);
         self.log.has_work.store(true, Relaxed);
-        match (io.requests.remove(&(token & !TOKEN_MARK)).expect("each request completes once"), outcome) {
+        match (io.requests.remove(&number).expect("each request completes once"), outcome) {
             (Pending::Read { id, .. }, _) if !state.reads.is_wanted(id) => {}
             (Pending::Read { id, location, file, began_ns }, Ok(FileDone::Read { buffer })) => {
                 state.stats.reads += 1;
                 state.stats.read_latency.record(kernel.stamp_ns().saturating_sub(began_ns));
-                match file.decode(id.entry, location, &buffer, file.extent(location).start) {
+                match file.decode(location, &buffer, file.extent(location).start) {
                     Ok(value) => state.reads.complete(id, value),
                     Err(why) => io.failure = Some(why),
                 }
@@ -178,12 +170,13 @@ impl SpillDriver {
             (Pending::Write { segment, offset }, outcome) => io.end_write(state, (segment, offset), outcome, kernel.now().monotonic),
             (Pending::MakeFolder, Ok(_)) => io.submit(kernel, Pending::CheckSpace, FileRequest::Space { path: io.folder.clone() }),
             (Pending::CheckSpace, Ok(FileDone::Space(space))) => io.create_file(state, kernel, space),
-            (Pending::Create(path), Ok(FileDone::Opened { file, traits })) => {
+            (Pending::Create(number, path), Ok(FileDone::Opened { file, traits })) => {
                 let key = [(); 4].map(|()| kernel.entropy().to_le_bytes());
                 let (blocking, key) = (kernel.blocking_file(file).expect("the file is open"), key.as_flattened().try_into());
-                io.add_segment(state, SegmentFile::new(file, path, traits.align_bytes, blocking, key.expect("four words")));
+                let file = Arc::new(SegmentFile::new(file, path, traits.align_bytes, blocking, key.expect("four words")));
+                io.add_segment(state, number, Segment::new(file, kernel.entropy(), state.space.segment_bytes));
             }
-            (Pending::MakeFolder | Pending::CheckSpace | Pending::Create(_), Err(failure)) => {
+            (Pending::MakeFolder | Pending::CheckSpace | Pending::Create(..), Err(failure)) => {
                 io.fail_creation(state, &failure.to_string(), kernel.now().monotonic);
             }
             (Pending::Unlink { file_bytes }, outcome) => {
@@ -205,7 +198,7 @@ impl Io {
     fn submit(&mut self, kernel: &mut impl Kernel, pending: Pending, request: FileRequest) {
         self.request_next += 1;
         self.requests.insert(self.request_next, pending);
-        kernel.file(TOKEN_MARK | self.request_next, request);
+        kernel.file(FileOwner::Spill.token(self.request_next), request);
     }
 
     fn start_reads(&mut self, state: &mut State, kernel: &mut impl Kernel) {
@@ -264,7 +257,8 @@ impl Io {
         if self.is_creating || !is_due {
             return true;
         }
-        self.is_creating = (self.compaction.is_some() || !state.space.is_in_reserve()) && state.space.take(segment_bytes);
+        self.is_creating = (self.compaction.is_some() || !state.space.is_in_reserve())
+            && state.space.take(segment_bytes, self.compaction.is_some() && state.has_adopted);
         if self.is_creating {
             self.submit(kernel, Pending::MakeFolder, FileRequest::MakeDirectory { path: self.folder.clone() });
         }
@@ -281,17 +275,15 @@ impl Io {
                 kernel.now().monotonic,
             );
         }
-        self.segment_next += 1;
-        let path = self.folder.join(format!("c{:04}-{:08}{SUFFIX}", self.core.0, self.segment_next));
-        self.submit(kernel, Pending::Create(path.clone()), FileRequest::Create { path, bytes });
+        let number = state.next_segment_number();
+        let path = self.folder.join(file_name(self.core.0, number));
+        self.submit(kernel, Pending::Create(number, path.clone()), FileRequest::Create { path, bytes });
     }
 
-    fn add_segment(&mut self, state: &mut State, file: SegmentFile) {
-        let (file, file_bytes) = (Arc::new(file), state.space.segment_bytes);
-        let segment = Segment { file, file_bytes, end: 0, live_bytes: 0, has_deletions: false, must_compact: false, boundaries: vec![0] };
-        state.segments.insert(self.segment_next, segment);
-        state.stats.file_bytes += u64::from(file_bytes);
-        (state.spare, state.lacks_segment, self.is_creating, self.create_retry) = (Some(self.segment_next), false, false, None);
+    fn add_segment(&mut self, state: &mut State, number: u32, segment: Segment) {
+        state.stats.file_bytes += u64::from(segment.file_bytes);
+        state.segments.insert(number, segment);
+        (state.spare, state.lacks_segment, self.is_creating, self.create_retry) = (Some(number), false, false, None);
         self.note_success(state);
     }
 

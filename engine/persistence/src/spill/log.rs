@@ -4,10 +4,12 @@
 
 use super::reads::Reads;
 use super::segment::{Segment, SegmentFile, stored_bytes};
-use super::slots::{Location, Slots};
+use super::slots::Slots;
 use super::{SpillSpace, SpillStats};
 use base::fault_injection::{SpillBug, spill_bug};
-use shards::cold::{Reader, Spill, SpillId};
+use shards::Shard;
+use shards::cold::{Location, Reader, Spill, SpillId};
+use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,8 +32,10 @@ pub struct SpillLog {
 
 pub(super) struct State {
     pub(super) space: Arc<SpillSpace>,
+    pub(super) core: u16,
     pub(super) slots: Slots,
     pub(super) segments: BTreeMap<u32, Segment>,
+    segment_last: u32,
     /// The segment that takes appends, and an empty one to follow it.
     pub(super) active: Option<u32>,
     pub(super) spare: Option<u32>,
@@ -41,6 +45,12 @@ pub(super) struct State {
     pub(super) cannot_grow: bool,
     /// A segment may have become empty or worth compacting.
     pub(super) needs_review: bool,
+    /// An erasure waits for the entries of its data to be released.
+    pub(super) is_erasing: bool,
+    /// A snapshot is being written.
+    pub(super) is_linking: bool,
+    /// It has taken over a snapshot's segments. They may exceed the disk limit, which must not keep compaction from shrinking them.
+    pub(super) has_adopted: bool,
     /// Entries that are not known to be on disk. Only the last block can be open.
     pub(super) blocks: VecDeque<Block>,
     pub(super) reads: Reads,
@@ -66,16 +76,21 @@ pub(super) enum Stage {
 
 impl SpillLog {
     /// An empty log, which creates its first file with its first entry.
-    pub fn new(space: Arc<SpillSpace>, read_budget_bytes: usize) -> SpillLog {
+    pub fn new(space: Arc<SpillSpace>, core: u16, read_budget_bytes: usize) -> SpillLog {
         let state = State {
             space: space.clone(),
+            core,
             slots: Slots::new(),
             segments: BTreeMap::new(),
+            segment_last: 0,
             active: None,
             spare: None,
             lacks_segment: false,
             cannot_grow: false,
             needs_review: false,
+            is_erasing: false,
+            is_linking: false,
+            has_adopted: false,
             blocks: VecDeque::new(),
             reads: Reads::default(),
             others_live_bytes: 0,
@@ -84,12 +99,18 @@ impl SpillLog {
         SpillLog { state: Mutex::new(state), has_work: AtomicBool::new(false), space, read_budget_bytes }
     }
 
+    /// The log that is attached to a shard.
+    pub(crate) fn of(shard: &Shard) -> Option<Arc<SpillLog>> {
+        let log: Arc<dyn Any + Send + Sync> = shard.spill_log()?.clone();
+        log.downcast().ok()
+    }
+
     pub fn stats(&self) -> SpillStats {
         let state = self.lock();
         SpillStats {
             entries: state.slots.len() as u64,
             memory_bytes: state.memory_bytes() as u64,
-            unerased_segments: state.segments.values().filter(|segment| segment.must_compact).count() as u64,
+            unerased_segments: state.segments.values().filter(|segment| segment.must_compact).count() as u64 + u64::from(state.is_erasing),
             is_full: state.is_full(),
             ..state.stats.clone()
         }
@@ -99,13 +120,17 @@ impl SpillLog {
         self.lock().memory_bytes()
     }
 
-    /// Has every deleted entry removed from the disk, by compacting the segments that hold any.
-    pub fn erase_deleted(&self) {
-        let mut state = self.lock_for_work();
-        if state.active.is_some_and(|active| state.segments[&active].has_deletions) {
+    /// If an erasure was requested, has the segments with deleted entries compacted. All deleted data must have released its entries.
+    pub fn begin_requested_erasure(&self) {
+        let mut state = self.lock();
+        if !std::mem::take(&mut state.is_erasing) {
+            return;
+        }
+        self.has_work.store(true, Relaxed);
+        if state.active.is_some_and(|active| state.segments[&active].has_deletions()) {
             state.end_segment();
         }
-        state.segments.values_mut().for_each(|segment| segment.must_compact |= segment.has_deletions);
+        state.segments.values_mut().for_each(|segment| segment.must_compact |= segment.has_deletions());
         state.needs_review = true;
     }
 
@@ -113,7 +138,7 @@ impl SpillLog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock_for_work(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock_for_work(&self) -> MutexGuard<'_, State> {
         let state = self.lock();
         self.has_work.store(true, Relaxed);
         state
@@ -130,7 +155,7 @@ impl Spill for SpillLog {
         let mut state = self.lock_for_work();
 
         let id = state.slots.next_id().filter(|_| !self.space.is_in_reserve() && !state.stats.is_failing && !state.is_full())?;
-        let location = state.write(id, bytes, BLOCKS_UNWRITTEN_MAX)?;
+        let location = state.write(id, bytes, false)?;
         state.stats.spilled_bytes += bytes.len() as u64;
         Some(state.slots.insert(location))
     }
@@ -156,7 +181,7 @@ impl Spill for SpillLog {
         let location = state.location(id);
         let file = state.file_of(location);
         drop(state);
-        file.read_blocking(id, location).unwrap_or_else(|why| panic!("{}", read_error(&why)))
+        file.read_blocking(location).unwrap_or_else(|why| panic!("{}", read_error(&why)))
     }
 
     fn release(&self, id: SpillId) {
@@ -167,11 +192,22 @@ impl Spill for SpillLog {
         let location = state.slots.remove(id);
         state.forget(location);
     }
+
+    fn linked_location(&self, id: SpillId) -> Option<Location> {
+        let state = self.lock();
+        let location = state.location(id);
+        let segment = &state.segments[&location.segment];
+        (segment.is_linked && state.may_share(segment)).then_some(location)
+    }
+
+    fn request_erasure(&self) {
+        self.lock_for_work().is_erasing = true;
+    }
 }
 
 /// The message with which a failed read stops the server.
 pub(super) fn read_error(why: &str) -> String {
-    format!("cannot read cold data: {why}; check the disk, then restart the server, which loads the data from its snapshot and WAL")
+    format!("cannot read cold data: {why}; check the disk, and run `corewheel check` on the data directory before a restart")
 }
 
 impl State {
@@ -183,13 +219,26 @@ impl State {
         self.segments[&location.segment].file.clone()
     }
 
+    pub(super) fn next_segment_number(&mut self) -> u32 {
+        self.segment_last += 1;
+        self.segment_last
+    }
+
+    /// Whether a snapshot may refer to the segment, and so keep all that is in it.
+    pub(super) fn may_share(&self, segment: &Segment) -> bool {
+        !(segment.must_compact || self.is_erasing) || spill_bug(SpillBug::ErasedSegmentLinked)
+    }
+
     /// Whether live entries have all the space that they may take.
     pub(super) fn is_full(&self) -> bool {
         self.stats.live_bytes + self.others_live_bytes >= self.space.live_bytes_max() || self.slots.next_id().is_none()
     }
 
     fn memory_bytes(&self) -> usize {
-        self.slots.memory_bytes() + self.reads.memory_bytes() + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
+        self.segments.values().map(|segment| segment.entries.capacity() * size_of::<SpillId>()).sum::<usize>()
+            + self.slots.memory_bytes()
+            + self.reads.memory_bytes()
+            + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
     }
 
     fn block_of(&self, Location { segment, offset, .. }: Location) -> Option<&Block> {
@@ -202,21 +251,22 @@ impl State {
     pub(super) fn read_unwritten(&self, id: SpillId) -> Option<Vec<u8>> {
         let location = self.location(id);
         let block = self.block_of(location)?;
-        Some(self.segments[&location.segment].file.decode(id, location, &block.bytes, block.offset).expect("the block never left memory"))
+        Some(self.segments[&location.segment].file.decode(location, &block.bytes, block.offset).expect("the block never left memory"))
     }
 
     /// Moves a live entry to the active segment. Returns `false` if that must wait.
     pub(super) fn relocate(&mut self, id: SpillId, value: &[u8]) -> bool {
-        let Some(location) = self.write(id, value, BLOCKS_UNWRITTEN_MAX + 1) else { return false };
+        let Some(location) = self.write(id, value, true) else { return false };
         let old = self.slots.replace(id, location);
         self.forget(old);
         true
     }
 
-    /// Adds an entry to the open block, unless `blocks_max` are unwritten or there is no space.
-    fn write(&mut self, id: SpillId, value: &[u8], blocks_max: u32) -> Option<Location> {
+    /// Adds an entry to the open block, unless too many are unwritten or there is no space.
+    fn write(&mut self, id: SpillId, value: &[u8], is_compaction: bool) -> Option<Location> {
         let (len, SpillSpace { segment_bytes, block_bytes, .. }) = (value.len() as u32, &*self.space);
         let (stored, segment_bytes, block_bytes) = (stored_bytes(len), *segment_bytes, *block_bytes);
+        let blocks_max = BLOCKS_UNWRITTEN_MAX + u32::from(is_compaction);
         if self.blocks.iter().map(|block| block.bytes.len()).sum::<usize>() >= (blocks_max * block_bytes) as usize {
             return None;
         }
@@ -229,7 +279,7 @@ impl State {
         let number = self.active?;
         let segment = self.segments.get_mut(&number).expect("the active segment exists");
         let growth = (segment.end + stored).next_multiple_of(segment.file.align_bytes).saturating_sub(segment.file_bytes);
-        self.cannot_grow = growth > 0 && !self.space.take(growth);
+        self.cannot_grow = growth > 0 && !self.space.take(growth, is_compaction && self.has_adopted);
         if self.cannot_grow {
             return None;
         }
@@ -238,9 +288,10 @@ impl State {
             self.blocks.push_back(Block { segment: number, offset: segment.end, bytes: Vec::new(), stage: Stage::Open });
         }
         let block = self.blocks.back_mut().expect("a block is open");
-        segment.file.encode(id, location.offset, value, &mut block.bytes);
-        (segment.file_bytes, segment.end, segment.live_bytes) =
-            (segment.file_bytes + growth, segment.end + stored, segment.live_bytes + stored);
+        segment.file.encode(location.offset, value, &mut block.bytes);
+        (segment.file_bytes, segment.end, segment.entry_bytes) =
+            (segment.file_bytes + growth, segment.end + stored, segment.entry_bytes + stored);
+        segment.add(id, stored);
         self.stats.file_bytes += u64::from(growth);
         self.stats.live_bytes += u64::from(stored);
         // If the next entry is as long, the block then needs no more than its nominal size.
@@ -253,7 +304,7 @@ impl State {
     /// Accounts for an entry that is no longer at `location`.
     fn forget(&mut self, location: Location) {
         let (segment, stored) = (self.segments.get_mut(&location.segment).expect("it holds a live entry"), stored_bytes(location.len));
-        (segment.live_bytes, segment.has_deletions) = (segment.live_bytes - stored, true);
+        segment.live_bytes -= stored;
         self.stats.live_bytes -= u64::from(stored);
         self.needs_review |= segment.live_bytes == 0;
     }
@@ -265,12 +316,7 @@ impl State {
         segment.end = segment.end.next_multiple_of(segment.file.align_bytes);
         block.bytes.resize((segment.end - block.offset) as usize, 0);
         block.stage = Stage::Closed;
-        if let [.., before, last] = segment.boundaries[..]
-            && last - before < self.space.block_bytes / 2
-        {
-            segment.boundaries.pop();
-        }
-        segment.boundaries.push(segment.end);
+        segment.crc32c = crc32c::crc32c_append(segment.crc32c, &block.bytes);
     }
 
     pub(super) fn end_segment(&mut self) {

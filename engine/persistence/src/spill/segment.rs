@@ -1,26 +1,27 @@
 //! A segment file and its entries.
 //!
-//! An entry is `C5 | ID u32 | length u32 | ciphertext | tag`, and zeros pad a write to the file's alignment. The cipher is AES-256-GCM,
-//! with a random key per segment that exists only in memory. The nonce is the entry's offset and the header is the associated data, so
-//! the tag also detects a damaged, misplaced or missing write.
+//! An entry is `ciphertext | tag`, and zeros pad a write to the file's alignment. The cipher is AES-256-GCM, with a random key per segment
+//! that only snapshots store. The nonce is the entry's offset, so the tag also detects a damaged, misplaced or missing write.
 
-use super::slots::Location;
 use base::fault_injection::{SpillBug, spill_bug};
 use netio::{Aligned, BlockingFile, FileId};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
-use shards::cold::SpillId;
+use shards::cold::{Location, SpillId};
+use shards::wal::LinkedSegment;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(super) const SUFFIX: &str = ".spill";
-/// Distinguishes an entry from padding.
-const MARK: u8 = 0xC5;
-const HEADER_BYTES: usize = 9;
+
+/// The name of a segment in the spill folder.
+pub(super) fn file_name(core: u16, number: u32) -> String {
+    format!("c{core:04}-{number:08}{SUFFIX}")
+}
 
 /// The size on disk of an entry with a value of `len` bytes.
 pub(super) fn stored_bytes(len: u32) -> u32 {
-    len + (HEADER_BYTES + MAX_TAG_LEN) as u32
+    len + MAX_TAG_LEN as u32
 }
 
 /// A segment's accounting.
@@ -31,12 +32,58 @@ pub(super) struct Segment {
     /// The offset of the next entry.
     pub(super) end: u32,
     pub(super) live_bytes: u32,
-    /// Whether it has held an entry that was deleted.
-    pub(super) has_deletions: bool,
-    /// An erasure needs it to be compacted.
+    /// The size of all its entries, including deleted ones.
+    pub(super) entry_bytes: u32,
+    /// It may hold erased data or damage, so it must be compacted, and no snapshot may refer to it.
     pub(super) must_compact: bool,
-    /// Aligned offsets between entries, about a block apart, and finally its end. Compaction reads from one to the next.
-    pub(super) boundaries: Vec<u32>,
+    /// The IDs that its entries have had. Some may have been released or reused.
+    pub(super) entries: Vec<SpillId>,
+    /// Its [`LinkedSegment::id`], and the checksum of its closed blocks.
+    pub(super) id: u64,
+    pub(super) crc32c: u32,
+    /// It has been synced and read back.
+    pub(super) is_durable: bool,
+    /// The snapshot in progress has linked it.
+    pub(super) is_linked: bool,
+    /// The snapshot that is being loaded may add entries. It takes nothing of the disk limit yet.
+    pub(super) is_loading: bool,
+}
+
+impl Segment {
+    pub(super) fn new(file: Arc<SegmentFile>, id: u64, file_bytes: u32) -> Segment {
+        Segment {
+            file,
+            file_bytes,
+            end: 0,
+            live_bytes: 0,
+            entry_bytes: 0,
+            must_compact: false,
+            entries: Vec::new(),
+            id,
+            crc32c: 0,
+            is_durable: false,
+            is_linked: false,
+            is_loading: false,
+        }
+    }
+
+    pub(super) fn has_deletions(&self) -> bool {
+        self.live_bytes < self.entry_bytes
+    }
+
+    pub(super) fn as_linked(&self) -> LinkedSegment {
+        LinkedSegment { id: self.id, bytes: self.end, crc32c: self.crc32c }
+    }
+
+    /// Counts a live entry that takes `stored` bytes.
+    pub(super) fn add(&mut self, id: SpillId, stored: u32) {
+        if self.entries.len() == self.entries.capacity() {
+            // Doubling would waste up to four bytes per entry.
+            self.entries.reserve_exact(self.entries.len() / 8 + 16);
+        }
+        self.entries.push(id);
+        self.live_bytes += stored;
+    }
 }
 
 /// What reading a segment needs. A read in flight keeps it beyond the segment's deletion.
@@ -45,31 +92,30 @@ pub(super) struct SegmentFile {
     pub(super) path: PathBuf,
     pub(super) align_bytes: u32,
     blocking: Arc<dyn BlockingFile>,
-    key: LessSafeKey,
+    pub(super) key: [u8; 32],
+    cipher: LessSafeKey,
 }
 
 impl SegmentFile {
     pub(super) fn new(id: FileId, path: PathBuf, align_bytes: u32, blocking: Arc<dyn BlockingFile>, key: &[u8; 32]) -> SegmentFile {
-        let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"));
-        SegmentFile { id, path, align_bytes, blocking, key }
+        let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"));
+        SegmentFile { id, path, align_bytes, blocking, key: *key, cipher }
     }
 
     /// Appends the entry for `offset` to `out`. No offset may be used twice.
-    pub(super) fn encode(&self, id: SpillId, offset: u32, value: &[u8], out: &mut Vec<u8>) {
-        let header = header_of(id, value.len() as u32);
-        out.extend_from_slice(&header);
+    pub(super) fn encode(&self, offset: u32, value: &[u8], out: &mut Vec<u8>) {
         let from = out.len();
         out.extend_from_slice(value);
-        let tag = self.key.seal_in_place_separate_tag(nonce_of(offset), Aad::from(header), &mut out[from..]);
+        let tag = self.cipher.seal_in_place_separate_tag(nonce_of(offset), Aad::empty(), &mut out[from..]);
         out.extend_from_slice(tag.expect("an entry is far below the cipher's limit").as_ref());
     }
 
     /// The value of an entry. `bytes` were read from the offset `at`. The error is a message for the operator.
-    pub(super) fn decode(&self, id: SpillId, location: Location, bytes: &[u8], at: u32) -> Result<Vec<u8>, String> {
+    pub(super) fn decode(&self, location: Location, bytes: &[u8], at: u32) -> Result<Vec<u8>, String> {
         let from = (location.offset - at) as usize;
-        let stored = bytes.get(from + HEADER_BYTES..from + stored_bytes(location.len) as usize);
+        let stored = bytes.get(from..from + stored_bytes(location.len) as usize);
         let mut value = stored.ok_or_else(|| self.damage(location.offset, "the file is truncated"))?.to_vec();
-        let opened = self.key.open_in_place(nonce_of(location.offset), Aad::from(header_of(id, location.len)), &mut value);
+        let opened = self.cipher.open_in_place(nonce_of(location.offset), Aad::empty(), &mut value);
         if opened.is_err() && !spill_bug(SpillBug::DamageIgnored) {
             return Err(self.damage(location.offset, "checksum mismatch"));
         }
@@ -83,13 +129,13 @@ impl SegmentFile {
     }
 
     /// Reads an entry on the calling thread.
-    pub(super) fn read_blocking(&self, id: SpillId, location: Location) -> Result<Vec<u8>, String> {
+    pub(super) fn read_blocking(&self, location: Location) -> Result<Vec<u8>, String> {
         let extent = self.extent(location);
         let bytes = self.blocking.read(extent.start.into(), buffer_for(&extent)).map_err(|failure| failure.to_string())?;
-        self.decode(id, location, &bytes, extent.start)
+        self.decode(location, &bytes, extent.start)
     }
 
-    pub(super) fn damage(&self, offset: u32, why: &str) -> String {
+    fn damage(&self, offset: u32, why: &str) -> String {
         format!("{} is damaged at byte {offset}: {why}", self.path.display())
     }
 }
@@ -99,18 +145,6 @@ pub(super) fn buffer_for(extent: &Range<u32>) -> Aligned {
     let mut buffer = Aligned::with_capacity(extent.len());
     buffer.resize(extent.len());
     buffer
-}
-
-/// The position, ID and value length of the first entry at or after `from`. Nothing is verified. `None` if no header follows.
-pub(super) fn next_header(bytes: &[u8], from: usize) -> Option<(usize, SpillId, u32)> {
-    let at = from + bytes.get(from..)?.iter().position(|byte| *byte != 0)?;
-    let &[_, a, b, c, d, e, f, g, h] = bytes[at..].first_chunk::<HEADER_BYTES>()?;
-    Some((at, SpillId(u32::from_le_bytes([a, b, c, d])), u32::from_le_bytes([e, f, g, h])))
-}
-
-fn header_of(id: SpillId, len: u32) -> [u8; HEADER_BYTES] {
-    let ([a, b, c, d], [e, f, g, h]) = (id.0.to_le_bytes(), len.to_le_bytes());
-    [MARK, a, b, c, d, e, f, g, h]
 }
 
 fn nonce_of(offset: u32) -> Nonce {

@@ -1,20 +1,11 @@
 //! The table from an entry's ID to its place. Owners hold only IDs, so compaction moves an entry without finding its owner.
 
-use shards::cold::SpillId;
+use shards::cold::{Location, SpillId};
 
 const CHUNK_LEN: usize = 4096;
 /// The segment number of a free slot, whose offset is the next free slot.
 const FREE: u32 = u32::MAX;
 const NONE: u32 = u32::MAX;
-
-/// Where an entry is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Location {
-    pub(super) segment: u32,
-    pub(super) offset: u32,
-    /// The length of its value.
-    pub(super) len: u32,
-}
 
 /// Grows in chunks, so that no insert copies the table.
 pub(super) struct Slots {

@@ -1,5 +1,6 @@
 //! The disk limit, which all cores share, and the sizes that follow from it.
 
+use super::retained::Retained;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -19,6 +20,7 @@ pub struct SpillSpace {
     pub(super) entry_bytes_max: u32,
     file_bytes: AtomicU64,
     accounts: Box<[Account]>,
+    pub(super) retained: Retained,
 }
 
 /// What one log has published.
@@ -41,12 +43,13 @@ impl SpillSpace {
             entry_bytes_max: segment_bytes.min(ENTRY_BYTES_MAX),
             file_bytes: AtomicU64::new(0),
             accounts: (0..core_count).map(|_| Account::default()).collect(),
+            retained: Retained::default(),
         }
     }
 
-    /// The most files that can be open.
+    /// The most files that can be open, by the logs and for a snapshot that is being sent.
     pub fn segments_max(&self) -> u64 {
-        self.limit_bytes / u64::from(self.segment_bytes)
+        self.limit_bytes / u64::from(self.segment_bytes) * 2
     }
 
     /// What live entries may take. The remaining quarter bounds the work of compaction.
@@ -69,9 +72,9 @@ impl SpillSpace {
         self.accounts.len() as u64 * u64::from(self.segment_bytes + self.entry_bytes_max) + u64::from(self.segment_bytes)
     }
 
-    /// Takes space for a file, unless that would exceed the limit.
-    pub(super) fn take(&self, bytes: u32) -> bool {
-        let add = |used: u64| Some(used + u64::from(bytes)).filter(|total| *total <= self.limit_bytes);
+    /// Takes space for a file, unless that would exceed the limit and `may_exceed` is false.
+    pub(super) fn take(&self, bytes: u32, may_exceed: bool) -> bool {
+        let add = |used: u64| Some(used + u64::from(bytes)).filter(|total| may_exceed || *total <= self.limit_bytes);
         let mut used = self.file_bytes.load(Relaxed);
         while let Some(total) = add(used) {
             match self.file_bytes.compare_exchange_weak(used, total, Relaxed, Relaxed) {

@@ -22,10 +22,15 @@ pub enum FileOwner {
     Load,
     /// The snapshot coordinator.
     Keeper,
+    /// The spill log.
+    Spill,
+    /// The file of vector graphs.
+    Graph,
 }
 
 impl FileOwner {
-    const ALL: [FileOwner; 4] = [FileOwner::Log, FileOwner::Snapshot, FileOwner::Load, FileOwner::Keeper];
+    const ALL: [FileOwner; 6] =
+        [FileOwner::Log, FileOwner::Snapshot, FileOwner::Load, FileOwner::Keeper, FileOwner::Spill, FileOwner::Graph];
     const SHIFT: u32 = 56;
 
     /// The token of this owner's request `number`.

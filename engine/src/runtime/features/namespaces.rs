@@ -1,5 +1,6 @@
 //! Connects quotas and retention to the event loop.
 
+use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
 use crate::net::connection::Stalls;
@@ -12,7 +13,7 @@ use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::table::find_full;
 use shards::shard::Cursor;
 use shards::stores::{Erasure, Tally};
-use shards::wal::Lsn;
+use shards::wal::{FeatureLevel, Lsn};
 use shards::wire::Proto;
 
 impl StoreErasure<'_> {
@@ -56,6 +57,15 @@ impl StoresErased {
     }
 }
 
+/// Has deleted data removed from the spill log, and logs that for followers and recovery. The response waits for the commit.
+fn erase_cold_data(Executor { shard, journal, depends, .. }: &mut Executor, db: Db, is_member: bool, now: u64) {
+    shard.spill_log().inspect(|log| log.request_erasure());
+    if (is_member || shard.spills()) && shard.feature_level() >= FeatureLevel::V5 && !journal.refuses_all() {
+        journal.record_erasure(db, now);
+        *depends = journal.park_until(journal.ladder().level(db), journal.last()).max(*depends);
+    }
+}
+
 impl<K: Kernel> Core<K> {
     /// Applies the current namespace limits.
     pub(crate) fn limit_namespaces(&mut self) {
@@ -84,10 +94,10 @@ impl<K: Kernel> Core<K> {
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
         }
-        if let Some(spiller) = self.spiller.as_mut().filter(|_| erased.next == Cursor::default()) {
-            spiller.erase_deleted();
-        }
         self.executor.depends = until;
+        if erased.next == Cursor::default() {
+            erase_cold_data(&mut self.executor, db, self.member.is_member(), now);
+        }
         erased.into_response(documents)
     }
 
@@ -108,8 +118,9 @@ impl<K: Kernel> Core<K> {
         } else if has_stores {
             erasure.count(Tally::Left, 1);
         }
-        if let Some(spiller) = self.spiller.as_mut().filter(|_| has_stores && next.is_empty()) {
-            spiller.erase_deleted();
+        if has_stores && next.is_empty() {
+            let (is_member, now) = (self.member.is_member(), self.now_ms());
+            erase_cold_data(&mut self.executor, step.db, is_member, now);
         }
         StoresErased { next, counts: erasure.counts().to_vec() }.into_response()
     }

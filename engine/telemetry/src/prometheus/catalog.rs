@@ -68,6 +68,7 @@ metrics! {
     SPILL_CAPACITY_BYTES: Gauge "corewheel_spill_capacity_bytes" [] "What cold data may take of disk-limit. Absent without that setting.";
     SPILL_LIVE_BYTES: Gauge "corewheel_spill_live_bytes" [] "Cold data on disk.";
     SPILL_FILE_BYTES: Gauge "corewheel_spill_file_bytes" [] "Size of the spill files, including space that compaction has yet to free.";
+    SPILL_SNAPSHOT_BYTES: Gauge "corewheel_spill_snapshot_bytes" [] "Size of the spill files that only snapshots keep, outside disk-limit.";
     SPILL_MEMORY_BYTES: Gauge "corewheel_spill_memory_bytes" [] "Memory for the spill logs' address tables and buffers.";
     SPILL_ENTRIES: Gauge "corewheel_spill_entries" [] "Cold values and store leaves.";
     SPILL_FAILING: Gauge "corewheel_spill_failing" [] "1 if a spill file could not be created or written, until a retry succeeds.";

@@ -2,9 +2,9 @@
 
 use super::{StoreId, Stores};
 use crate::mvcc::Table;
-use crate::spill::{Prefetch, Reader, Sweep};
+use crate::spill::{Contents, Prefetch, Reader, Spill, Sweep};
 use crate::tree::Tree;
-use crate::{Args, Command, Retention, Scope, Service, transaction};
+use crate::{Args, Command, Corrupt, Retention, Scope, Service, snapshot, transaction};
 use std::sync::Arc;
 
 /// The state of spilling.
@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(super) struct Cold {
     /// The part of [`Stores::bytes`] that is on disk.
     pub(super) saved_bytes: usize,
-    /// The hand has run, so some leaves may be cold.
+    /// Some leaves may be cold.
     pub(super) is_used: bool,
     /// Whether cold leaves return to memory when they are read.
     keeps_loaded: bool,
@@ -44,6 +44,12 @@ impl Stores {
     /// Sets whether cold leaves return to memory when they are read. Those that are changed always do.
     pub fn keep_loaded_leaves(&mut self, keeps: bool) {
         self.cold.keeps_loaded = keeps;
+    }
+
+    /// Like [`Stores::load`], for a chunk that stands for a cold leaf.
+    pub fn load_cold(&mut self, id: &StoreId, chunk: &[u8], contents: Contents<'_>, log: Option<Arc<dyn Spill>>) -> Result<(), Corrupt> {
+        self.cold.is_used |= log.is_some();
+        self.restore(id, |store| snapshot::load_cold(store, chunk, contents, log).map(|()| false).ok_or(Corrupt::Malformed))
     }
 
     /// Spills the leaves that were not used since the hand's last lap. Returns whether it has finished a lap.

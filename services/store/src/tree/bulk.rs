@@ -63,7 +63,10 @@ impl Tree {
 
 impl Leaf {
     /// Takes the first row, and those after it that ascend, stay below `bound` and fit.
-    fn take_run<'a, K: AsRef<[u8]> + Copy>(rows: &mut Peekable<impl Iterator<Item = (K, [&'a [u8]; 2])>>, bound: Option<&[u8]>) -> Leaf {
+    pub(super) fn take_run<'a, K: AsRef<[u8]> + Copy>(
+        rows: &mut Peekable<impl Iterator<Item = (K, [&'a [u8]; 2])>>,
+        bound: Option<&[u8]>,
+    ) -> Leaf {
         let (mut run, mut last) = (Leaf::new(Vec::with_capacity(LEAF_BYTES_MAX), Vec::new()), None::<K>);
         while let Some(&(next, [head, tail])) = rows.peek() {
             let key = next.as_ref();

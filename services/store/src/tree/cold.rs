@@ -5,8 +5,8 @@
 //!
 //! A leaf that has returned keeps its entry until it changes, so spilling it again writes nothing.
 
-use super::{Child, Leaf, Leaves, Node, Tree, child_for};
-use crate::spill::{Reader, Spill, SpillId};
+use super::{Child, Leaf, Leaves, Node, Separator, Totals, Tree, child_for};
+use crate::spill::{Location, Reader, Spill, SpillId};
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,9 +20,19 @@ const LEAF_BYTES_MIN: usize = 2 * COLD_LEAF_BYTES;
 const LEAVES_AHEAD: usize = 64;
 
 /// Owns an entry of the log.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     log: Arc<dyn Spill>,
     id: SpillId,
+}
+
+impl Entry {
+    pub(crate) fn new(log: Arc<dyn Spill>, id: SpillId) -> Entry {
+        Entry { log, id }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.log.entry_bytes(self.id)
+    }
 }
 
 impl Drop for Entry {
@@ -35,8 +45,10 @@ impl Drop for Entry {
 pub(super) struct ColdLeaf {
     entry: Entry,
     pub(super) len: u32,
-    /// See [`Leaf::saved_bytes`].
-    saved_bytes: u32,
+    /// See [`saved_bytes`].
+    pub(super) saved_bytes: u32,
+    /// Its part of the tree's digest.
+    pub(super) digest: u64,
 }
 
 /// What spilling knows about a leaf in memory. A copy of the leaf starts anew.
@@ -113,7 +125,20 @@ impl Loaded {
     }
 }
 
+/// What spilling a leaf takes off the store's memory.
+fn saved_bytes(stored_bytes: usize) -> usize {
+    (stored_bytes + stored_bytes / 4).saturating_sub(COLD_LEAF_BYTES)
+}
+
 impl ColdLeaf {
+    pub(super) fn new(entry: Entry, totals: Totals) -> ColdLeaf {
+        ColdLeaf { entry, len: totals.len as u32, saved_bytes: saved_bytes(totals.row_bytes) as u32, digest: totals.digest }
+    }
+
+    pub(super) fn linked_location(&self) -> Option<Location> {
+        self.entry.log.linked_location(self.entry.id)
+    }
+
     pub(super) fn read(&self) -> Leaf {
         let stored = self.entry.log.read(self.entry.id);
         let (offsets, bytes) = stored.split_at(self.len as usize * size_of::<u32>());
@@ -126,9 +151,10 @@ impl Leaf {
         self.bytes.len() + size_of_val(&*self.offsets)
     }
 
-    /// What spilling it takes off the store's memory.
-    fn saved_bytes(&self) -> usize {
-        (self.stored_bytes() + self.stored_bytes() / 4).saturating_sub(COLD_LEAF_BYTES)
+    pub(super) fn totals(&self) -> Totals {
+        let mut totals = Totals::default();
+        self.rows().for_each(|row| totals.add(seahash::hash(row.0), row));
+        totals
     }
 }
 
@@ -172,18 +198,18 @@ impl Sweep<'_> {
     }
 
     /// Visits the leaves of `node` from the row `from` on. Returns the row at which to continue, which is `len` at the end.
-    fn visit(&mut self, node: &mut Arc<Node>, len: usize, from: usize, saved_bytes: &mut usize) -> usize {
+    fn visit(&mut self, node: &mut Arc<Node>, separator: &mut Separator, len: usize, from: usize, saved_bytes: &mut usize) -> usize {
         self.visits = self.visits.saturating_sub(1);
         match **node {
             Node::Inner(_) => {
                 let Node::Inner(children) = Arc::make_mut(node) else { unreachable!("it was just matched") };
                 let mut first = 0;
-                for Child { len, node, .. } in children {
+                for Child { len, node, separator } in children {
                     if from < first + *len {
                         let next = if self.is_over() {
                             from.saturating_sub(first)
                         } else {
-                            self.visit(node, *len, from.saturating_sub(first), saved_bytes)
+                            self.visit(node, separator, *len, from.saturating_sub(first), saved_bytes)
                         };
                         if next < *len {
                             return first + next;
@@ -192,23 +218,24 @@ impl Sweep<'_> {
                     first += *len;
                 }
             }
-            Node::Leaf(_) => *saved_bytes += self.spill(node),
+            Node::Leaf(_) => *saved_bytes += self.spill(node, separator),
             Node::Cold(_) => {}
         }
         if self.is_refused { from } else { len }
     }
 
     /// Spills a leaf unless it was used lately. Returns the memory freed. A snapshot that shares the leaf frees it when it gets there.
-    fn spill(&mut self, node: &mut Arc<Node>) -> usize {
+    fn spill(&mut self, node: &mut Arc<Node>, separator: &mut Separator) -> usize {
         let Node::Leaf(leaf) = &**node else { return 0 };
         if !(if self.spills_all { 1 } else { LEAF_BYTES_MIN }..=self.log.entry_bytes_max()).contains(&leaf.stored_bytes()) {
             return 0;
         }
-        let (saved_bytes, len) = (leaf.saved_bytes(), leaf.offsets.len() as u32);
+        let saved_bytes = saved_bytes(leaf.stored_bytes());
         self.candidate_bytes += saved_bytes;
         if leaf.residency.is_used.swap(false, Relaxed) && !self.spills_all {
             return 0;
         }
+        let (totals, first_key) = (leaf.totals(), Separator::new(leaf.row(0).0));
         let kept = if let Some(Node::Leaf(leaf)) = Arc::get_mut(node) { leaf.residency.entry.take() } else { None };
         let append = || {
             let Node::Leaf(leaf) = &**node else { unreachable!("it was matched above") };
@@ -221,7 +248,8 @@ impl Sweep<'_> {
             self.is_refused = true;
             return 0;
         };
-        *node = Arc::new(Node::Cold(ColdLeaf { entry, len, saved_bytes: saved_bytes as u32 }));
+        *separator = first_key;
+        *node = Arc::new(Node::Cold(ColdLeaf::new(entry, totals)));
         self.bytes = self.bytes.saturating_sub(saved_bytes);
         saved_bytes
     }
@@ -237,7 +265,9 @@ impl Tree {
     pub(crate) fn sweep(&mut self, from: usize, sweep: &mut Sweep<'_>) -> Option<usize> {
         assert!(self.loaded.0.get().is_none(), "a new entry may get the ID of a loaded leaf");
         let len = self.len();
-        (from < len).then(|| sweep.visit(&mut self.root, len, from, &mut self.saved_bytes)).filter(|next| *next < len)
+        (from < len)
+            .then(|| sweep.visit(&mut self.root, &mut Separator::new(&[]), len, from, &mut self.saved_bytes))
+            .filter(|next| *next < len)
     }
 
     /// Ends the reads since the last call. The cold leaves that they loaded return to the tree if `keeps`, and are dropped otherwise.
@@ -257,7 +287,7 @@ impl Tree {
         }
         // A write may have replaced it meanwhile.
         if matches!(&**node, Node::Cold(cold) if cold.entry.id == id) {
-            self.saved_bytes -= leaf.saved_bytes();
+            self.saved_bytes -= saved_bytes(leaf.stored_bytes());
             let old = std::mem::take(node);
             let entry = if let Some(Node::Cold(cold)) = Arc::into_inner(old) { Some(Box::new(cold.entry)) } else { None };
             // It has to prove itself before the hand comes by, so that a scan does not displace the hot leaves.
@@ -328,16 +358,18 @@ impl Node {
 impl Leaves {
     /// Whether no row is left.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(|node| node.len() == 0)
+        self.0.iter().all(|(node, _)| node.len() == 0)
     }
 
-    /// Starts to read the next cold leaves. Returns whether the first can be visited without waiting.
-    pub(crate) fn prefetch(&mut self) -> bool {
+    /// Starts to read the next cold leaves, except the linked ones if `skips_linked`. Returns whether the first needs no waiting.
+    pub(crate) fn prefetch(&mut self, skips_linked: bool) -> bool {
         self.descend();
-        let (loaded, mut next) = (Loaded::default(), self.0.iter().rev().take(LEAVES_AHEAD));
-        let is_ready = next.next().is_none_or(|node| loaded.prefetch(node, Reader::Background));
+        let is_skipped = |node: &Node| skips_linked && matches!(node, Node::Cold(cold) if cold.linked_location().is_some());
+        let next = self.0.iter().rev().take(LEAVES_AHEAD);
+        let mut prefetches = next.map(|(node, _)| is_skipped(node) || Loaded::default().prefetch(node, Reader::Background));
+        let is_ready = prefetches.next().unwrap_or(true);
         if !is_ready {
-            next.for_each(|node| _ = loaded.prefetch(node, Reader::Background));
+            prefetches.for_each(drop);
         }
         is_ready
     }

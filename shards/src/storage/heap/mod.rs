@@ -195,6 +195,11 @@ impl Heap {
         self.capacity(handle) + if handle.is_large() { DESCRIPTOR_BYTES } else { 0 }
     }
 
+    /// What [`Heap::bytes_of`] returns for a new record of this length.
+    pub(crate) fn bytes_for(bytes: usize) -> usize {
+        if bytes <= RECORD_BYTES_MAX { STRIDES[usize::from(record_class(bytes))].into() } else { large_capacity(bytes) + DESCRIPTOR_BYTES }
+    }
+
     /// A handle's bytes, up to its capacity. Empty if the body has been freed and only the handle is reserved.
     #[inline]
     pub(crate) fn bytes(&self, handle: Handle) -> &[u8] {

@@ -3,15 +3,15 @@
 //! Only the log says which snapshot is current and how much is committed, and reading that needs the encryption key. So everything
 //! is captured, and `restore` decides.
 
-use super::{Capture, Scope, read_present};
+use super::{Capture, Scope, complete_snapshot, read_present};
 use crate::backup::catalog::FileKind;
 use crate::backup::wal_reader::names;
 use crate::{ToolError, now_ms};
 use persistence::data_dir::{DataDir, KEPT};
 use replication::{LOG_DIR, offline};
-use shards::wal::{MANIFEST_NAME, Manifest, snapshot_file_name};
+use shards::wal::{MANIFEST_NAME, Manifest};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 /// Several times as long as a member takes to learn and record the commit index.
 const SETTLE: Duration = Duration::from_millis(500);
@@ -23,12 +23,12 @@ impl Capture {
         thread::sleep(SETTLE);
         let snapshots = complete_snapshots(directory)?;
         // IDs do not identify a snapshot here, because other nodes assign some of them.
-        self.snapshot_ms = snapshots.iter().map(|(_, manifest)| manifest.created_ms).max();
+        self.snapshot_ms = snapshots.iter().map(|(_, manifest, _)| manifest.created_ms).max();
         self.snapshot = self.snapshot_ms;
         let mut is_complete = self.add(directory, "node", "node")?;
         let is_known = scope.snapshot == self.snapshot;
-        for (folder, manifest) in snapshots.iter().filter(|_| !is_known) {
-            for file in manifest.files.iter().map(|(core, _)| snapshot_file_name(*core)).chain([MANIFEST_NAME.to_owned()]) {
+        for (folder, _, files) in snapshots.iter().filter(|_| !is_known) {
+            for file in files {
                 let name = format!("{folder}/{file}");
                 is_complete &= self.add(directory, &name, &name)?;
             }
@@ -48,20 +48,15 @@ impl Capture {
     }
 }
 
-/// The local and installed snapshots that have all their files, by relative path.
-fn complete_snapshots(directory: &DataDir) -> Result<Vec<(String, Manifest)>, ToolError> {
+/// The local and installed snapshots that have all their files, by relative path and with the names of those.
+fn complete_snapshots(directory: &DataDir) -> Result<Vec<(String, Manifest, Vec<String>)>, ToolError> {
     let mut snapshots = Vec::new();
     for parent in ["snap", LOG_DIR] {
         let folders = names(&directory.root().join(parent))?.into_iter().map(|name| format!("{parent}/{name}"));
         for folder in folders.filter(|folder| FileKind::of(&format!("{folder}/{MANIFEST_NAME}")).is_some()) {
             let path = directory.root().join(&folder);
             let Some(bytes) = read_present(&path.join(MANIFEST_NAME))?.filter(|bytes| !bytes.is_empty()) else { continue };
-            let manifest = Manifest::read(&bytes).map_err(|error| ToolError::new(format!("{}/{MANIFEST_NAME} {error}", path.display())))?;
-            let is_whole =
-                |(core, bytes): &(u16, u64)| fs::metadata(path.join(snapshot_file_name(*core))).is_ok_and(|file| file.len() == *bytes);
-            if manifest.files.iter().all(is_whole) {
-                snapshots.push((folder, manifest));
-            }
+            snapshots.extend(complete_snapshot(&path, &bytes)?.map(|(manifest, files)| (folder, manifest, files)));
         }
     }
     Ok(snapshots)

@@ -1,10 +1,10 @@
-//! WAL entries for versioned stores and partition moves.
+//! WAL entries for versioned stores, erasures and partition moves.
 
 use super::WalBuffer;
 use config::durability::Level;
 use shards::partitions::{Change, PARTITIONS_DB};
 use shards::stores::partition_of;
-use shards::wal::Body;
+use shards::wal::{Body, Entry, PARTITION_ALL};
 use shards::{Db, PartitionId, Shard};
 
 impl WalBuffer {
@@ -12,6 +12,13 @@ impl WalBuffer {
     pub fn record_partition_change(&mut self, partition: PartitionId, change: Change<'_>, now: u64) {
         change.encode(|body| self.append(partition.0, PARTITIONS_DB, now, body, false));
         self.close_if_large();
+    }
+
+    /// Appends the mark of an [erasure](Entry::is_erasure) in `db`.
+    pub fn record_erasure(&mut self, db: Db, now: u64) {
+        if self.is_on() && self.policy.level(db) != Level::None {
+            self.append(PARTITION_ALL, Entry::ERASURE_DB, now, Body::Tick, false);
+        }
     }
 
     /// Appends one entry for each transaction of the shard's last store operation.
