@@ -15,6 +15,10 @@ pub fn with_all_cold<T>(simulate: impl FnOnce() -> T) -> T {
     result
 }
 
+pub(crate) fn is_all_cold() -> bool {
+    IS_ALL_COLD.get()
+}
+
 /// Sets `disk-limit`, which `CONFIG SET` cannot.
 pub fn set_disk_limit(settings: &mut Settings, bytes: u64) {
     settings.inert.push(("disk-limit", bytes.to_string()));

@@ -4,6 +4,7 @@
 //! different core count and a shifted clock. It then checks the recovered data against the [`Model`]. The same seed gives the same history.
 //! A failure is returned as a [`Finding`] rather than a panic, so that a test can expect one.
 
+use crate::cold::is_all_cold;
 use crate::model::{Aftermath, DBS_EACH, Model, Moment, Place, Seen};
 use crate::plan::{End, Fault, Life, Plan, next_policy};
 use crate::workload::{LONG_MS, generate, generate_for_eviction, key};
@@ -13,20 +14,25 @@ use config::durability::Level;
 use config::keyring::Keyring;
 use config::settings::Settings;
 use engine::runtime::core::Core;
-use netio::Options;
 use netio::sim::{DiskOptions, Rng, Sim, SimDisk, SimNet, SimOptions};
+use netio::{Options, Wait};
 use persistence::recovery::RecoveryError;
 use shards::shard::{Cursor, Kind};
 use shards::{Db, Slot};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 
 /// The minimum WAL segment size, so that there are many segments.
 const SEGMENT_BYTES: u64 = 64 * 1024;
-/// Passes over all cores after which a life counts as stuck.
-const PASSES_MAX: usize = 200_000;
+/// Passes over all cores after which a life counts as stuck. Spilling every value takes many more.
+fn passes_max() -> usize {
+    if is_all_cold() { 2_000_000 } else { 200_000 }
+}
+
 /// Event-loop iterations that stand in for one file operation on a server without persistence.
 const ITERATIONS_PER_FILE_OP: u64 = 8;
 /// The longest pause of a single client, and the longest idle period of all clients before a crash.
@@ -108,6 +114,8 @@ pub struct CrashWorld {
     has_served: bool,
     /// Whether the last server stopped because of `SHUTDOWN`.
     shut_down_cleanly: bool,
+    /// A check has read cold values since the last pass, which the cores do not expect between iterations.
+    has_read_cold: Cell<bool>,
     /// Files in which a bit was flipped.
     corrupted_files: Vec<PathBuf>,
     /// How the last life ended.
@@ -226,7 +234,7 @@ impl CrashWorld {
         // A final life without commands checks what the last crash left.
         let last = Life { commands: 0, crash_in_loading: None, crash_at: None, wall_jump_ms: 0, ..plan.lives[0].clone() };
         for (index, life) in plan.lives.iter().chain([&last]).enumerate() {
-            match world.run_life(life).or_else(|stopped| world.check_stop(stopped)) {
+            match world.run_life_to_damage(life).or_else(|stopped| world.check_stop(stopped)) {
                 Ok(()) => world.crash(life.end),
                 Err(Stopped::Refused) => break,
                 Err(Stopped::Violation(why) | Stopped::Failed(why) | Stopped::Damaged(why)) => {
@@ -275,6 +283,7 @@ impl CrashWorld {
             crashed,
             shut_down_cleanly: false,
             has_served: false,
+            has_read_cold: Cell::new(false),
             corrupted_files: Vec::new(),
             end: End::Kill,
             before: None,
@@ -306,6 +315,19 @@ impl CrashWorld {
 
     fn now(&self) -> Moment {
         self.clock.at(&self.net)
+    }
+
+    /// Like [`CrashWorld::run_life`]. On a disk that corrupts files, a server may also stop when it reads cold data.
+    fn run_life_to_damage(&mut self, life: &Life) -> Result<(), Stopped> {
+        let may_damage = self.plan.fault.may_damage();
+        let is_detected = |why: &String| may_damage && why.contains("cannot read cold data");
+        match catch_unwind(AssertUnwindSafe(|| self.run_life(life))) {
+            Ok(Err(Stopped::Failed(why))) if is_detected(&why) => Err(Stopped::Refused),
+            Ok(result) => result,
+            // A blocking read panics.
+            Err(panic) if panic.downcast_ref().is_some_and(is_detected) => Err(Stopped::Refused),
+            Err(panic) => resume_unwind(panic),
+        }
     }
 
     /// Runs one life, from startup to the crash.
@@ -375,7 +397,7 @@ impl CrashWorld {
 
     /// Runs until every core is serving.
     fn load(&mut self) -> Result<(), Stopped> {
-        for _ in 0..PASSES_MAX {
+        for _ in 0..passes_max() {
             if self.cores.iter().all(Core::is_serving) {
                 return Ok(());
             }
@@ -394,7 +416,8 @@ impl CrashWorld {
 
     /// Whether only snapshots are corrupt and a retained one is intact. That snapshot and its WAL must suffice for recovery.
     fn has_intact_snapshot(&self) -> bool {
-        let of_snapshot = |path: &PathBuf| path.starts_with("/data/snap");
+        // Snapshots share their spill segments.
+        let of_snapshot = |path: &PathBuf| path.starts_with("/data/snap") && path.extension() != Some("spill".as_ref());
         let files = self.disk.files();
         let manifests = files.iter().map(|(path, _)| path).filter(|path| path.ends_with("manifest") && of_snapshot(path));
         let mut folders: Vec<_> = manifests.filter_map(|path| path.parent()).collect();
@@ -406,8 +429,9 @@ impl CrashWorld {
 
     /// Runs one event-loop iteration on every core, and advances time if there is no work.
     fn pass(&mut self) -> Result<(), Stopped> {
+        let must_poll = self.has_read_cold.take();
         for core in self.cores.iter_mut().filter(|core| !core.is_stopped()) {
-            let wait = core.wait();
+            let wait = if must_poll { Wait::Poll } else { core.wait() };
             core.turn(wait).map_err(|error| Stopped::Failed(error.to_string()))?;
             self.report.turns += 1;
             match core.refusal() {
@@ -434,6 +458,7 @@ impl CrashWorld {
         let mut seen = BTreeMap::new();
         let placement = SlotMap::new(self.cores.len() as u16);
         let mut misplaced = None;
+        self.has_read_cold.set(is_all_cold());
         for (core, id) in self.cores.iter().zip(placement.cores()) {
             let shard = core.shard();
             shard.check();
@@ -446,7 +471,11 @@ impl CrashWorld {
                             misplaced = Some(format!("core {} has {db}/{key}, which belongs to another core", id.0));
                         }
                         let value = match found.kind {
-                            Kind::String => String::from_utf8_lossy(found.value).into_owned(),
+                            // A scan does not read cold values.
+                            Kind::String => {
+                                let whole = shard.peek(Db(db), &shard.key(found.key), core.clock_ms()).expect("the scan found it");
+                                String::from_utf8_lossy(whole.value).into_owned()
+                            }
                             _ => collections::render(shard, Db(db), found.key, core.clock_ms()),
                         };
                         seen.insert((db, key), Seen { value, deadline: found.deadline.map(|deadline| deadline.0) });
@@ -507,7 +536,7 @@ impl CrashWorld {
     fn ask(&mut self, client: &mut Client, args: &[&str]) -> Result<String, Stopped> {
         let args: Vec<&[u8]> = args.iter().map(|word| word.as_bytes()).collect();
         client.send_words(&args);
-        for _ in 0..PASSES_MAX {
+        for _ in 0..passes_max() {
             client.pump();
             match client.take_reply() {
                 Some(Value::Bulk(bytes) | Value::Verbatim(bytes)) => return Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -533,7 +562,7 @@ impl CrashWorld {
     /// Runs the clients until all of the life's commands have replies, or until the crash.
     fn serve(&mut self, life: &Life) -> Result<(), Stopped> {
         let mut left = life.commands;
-        for _ in 0..PASSES_MAX {
+        for _ in 0..passes_max() {
             self.take_replies()?;
             if left == 0 && self.writers.iter().all(|writer| writer.pending.is_empty()) {
                 let idle_ns = match self.plan.fault {
@@ -583,7 +612,7 @@ impl CrashWorld {
             // A faulty disk may fail the final snapshot.
             reader.client.send_words(&[b"SHUTDOWN", b"FORCE"]);
         }
-        for _ in 0..PASSES_MAX {
+        for _ in 0..passes_max() {
             if self.cores.iter().all(Core::is_stopped) {
                 self.shut_down_cleanly = true;
                 return Ok(());

@@ -120,3 +120,12 @@ fn durability_guarantees_hold_across_crashes() {
     println!("crash: seeds {} to {}: {sum}", seeds.start, seeds.end - 1);
     assert!(failed.is_empty(), "{} of {} seeds failed: {failed:?}", failed.len(), seeds.end - seeds.start);
 }
+
+#[test]
+fn durability_guarantees_hold_with_every_value_cold() {
+    for seed in seeds(6) {
+        if let Err(finding) = simulation::cold::with_all_cold(|| CrashWorld::run(&Plan::of(seed, CRASHES), true)) {
+            panic!("{finding}");
+        }
+    }
+}
