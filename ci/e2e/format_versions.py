@@ -1,4 +1,4 @@
-"""The fixtures of versions 2 to 4 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
+"""The fixtures of versions 2 to 5 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
 
 import json
 import subprocess
@@ -52,6 +52,14 @@ def json_documents_open(root: Path) -> None:
     check_directory(root / "plain", json.loads((root / "expected.json").read_text()), has_namespace=False)
 
 
+def incremental_snapshots_open(root: Path) -> None:
+    unpack("formats/v5.tar.xz", root)
+    expected = json.loads((root / "expected.json").read_text())
+    for name, flags in [("plain", []), ("encrypted", ["--encryption-key-file", str(root / "test-key"), "--disk-limit", "64mb"])]:
+        assert list((root / name).glob("snap/*/*.spill"))
+        check_directory(root / name, expected, *flags, has_namespace=False)
+
+
 def version_1_is_upgraded(root: Path) -> None:
     unpack("released/0.1.0/data.tar.xz", root)
     directory = root / "plain"
@@ -81,7 +89,7 @@ def a_later_version_is_refused(root: Path) -> None:
 
 
 def main() -> None:
-    for case in (later_versions_open, json_documents_open, version_1_is_upgraded, a_later_version_is_refused):
+    for case in (later_versions_open, json_documents_open, incremental_snapshots_open, version_1_is_upgraded, a_later_version_is_refused):
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__)
