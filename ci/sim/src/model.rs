@@ -281,11 +281,14 @@ impl Model {
     pub fn call(&mut self, client: usize, db: u16, words: Vec<String>, called: Moment) {
         let (level, expected) = (self.level(db), Expected::Text(String::new()));
         let has_base = self.has_base.contains(&db);
-        let op =
-            Op { db, words, level, has_base, called, returned: None, refused: false, found_evicted: false, expected, changes: Vec::new() };
+        // The server rejects this, and a crash may lose the reply.
+        let refused = words[0] == "SWAPDB" && self.pending_policy.is_none() && self.policy.logs() && !self.policy.logs_all();
+        let op = Op { db, words, level, has_base, called, returned: None, refused, found_evicted: false, expected, changes: Vec::new() };
         self.clients[client].ops.push(op);
         let last = self.clients[client].ops.len() - 1;
-        self.evaluate(client, last);
+        if !refused {
+            self.evaluate(client, last);
+        }
     }
 
     /// Computes an operation's expected reply and effects, given all earlier operations.
@@ -321,6 +324,12 @@ impl Model {
             op.refused = true;
             self.reevaluate(client);
             return Ok(());
+        }
+        if std::mem::take(&mut op.refused) {
+            // The policy changed before the swap ran.
+            state.answered -= 1;
+            self.reevaluate(client);
+            return self.answer(client, reply, returned);
         }
         if self.keys_go && matches!((op.words[0].as_str(), reply), ("GET", "nil") | ("DEL", ":0")) {
             op.found_evicted = true;
