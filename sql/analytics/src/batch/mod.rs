@@ -27,6 +27,8 @@ use crate::error::Result;
 pub(crate) const MAX_ROWS: usize = 1024;
 /// Such a batch is also closed once it reaches this size.
 pub(crate) const MAX_BYTES: usize = 4 << 20;
+/// Taking rows from an array copies its list of string buffers, so a long list makes every probe of a join slow.
+const MAX_STRING_BUFFERS: usize = 16;
 
 /// The identifier and type of a batch column.
 pub(crate) type Column = (ColumnId, Type);
@@ -85,7 +87,10 @@ impl Batch {
 
     /// Joins batches of the same types. The result has no arrays if there are no batches.
     pub(crate) fn concat(batches: &[Self]) -> Result<Self> {
-        let column = |position: usize| concat(&batches.iter().map(|batch| &*batch.arrays[position]).collect::<Vec<_>>());
+        let column = |position: usize| {
+            let array = concat(&batches.iter().map(|batch| &*batch.arrays[position]).collect::<Vec<_>>())?;
+            if string_buffers(&array) > MAX_STRING_BUFFERS { copy(&array) } else { Ok(array) }
+        };
         let arrays = (0..batches.first().map_or(0, |batch| batch.arrays.len())).map(column).collect::<Result<_, _>>()?;
         Ok(Self { arrays, rows: batches.iter().map(|batch| batch.rows).sum() })
     }
@@ -136,6 +141,14 @@ pub(crate) fn content_size(array: &ArrayRef) -> usize {
     }
 }
 
+fn string_buffers(array: &ArrayRef) -> usize {
+    match array.data_type() {
+        DataType::Utf8View => array.as_string_view().data_buffers().len(),
+        DataType::BinaryView => array.as_binary_view().data_buffers().len(),
+        _ => 0,
+    }
+}
+
 /// An array whose buffers hold nothing else.
 pub(crate) fn copy(array: &ArrayRef) -> Result<ArrayRef> {
     Ok(match array.data_type() {
@@ -152,4 +165,20 @@ pub(crate) fn copy(array: &ArrayRef) -> Result<ArrayRef> {
 pub(crate) fn true_rows(array: &ArrayRef) -> BooleanBuffer {
     let values = array.as_boolean().values();
     array.nulls().map_or_else(|| values.clone(), |nulls| values & nulls.inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::StringViewArray;
+
+    use super::*;
+
+    #[test]
+    fn concatenation_limits_the_string_buffers() {
+        let texts: Vec<String> = (0..100).map(|number| format!("too long to be inline: {number}")).collect();
+        let batch = |text| Batch { arrays: vec![Arc::new(StringViewArray::from_iter_values([text]))], rows: 1 };
+        let joined = Batch::concat(&texts.iter().map(batch).collect::<Vec<_>>()).unwrap();
+        assert!(string_buffers(&joined.arrays[0]) <= MAX_STRING_BUFFERS);
+        assert_eq!(joined.arrays[0].as_string_view().iter().flatten().collect::<Vec<_>>(), texts);
+    }
 }
