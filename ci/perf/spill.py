@@ -22,13 +22,12 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
+from judge.cgroup import MemoryGroup
 from judge.replica_set import wait_for
 from judge.server import free_port, status_bytes
 
 MIB = 1 << 20
 DATA_PER_MEMORY = 5
-# What each server may use beyond its configured memory, for code, buffers and page cache.
-SLACK_BYTES = 96 * MIB
 CPUS = sorted(os.sched_getaffinity(0))
 # Requests per second while a peer is loaded. memcached drops values that arrive faster than it can write them.
 PEER_LOAD_RATE = 50_000
@@ -37,21 +36,16 @@ PEER_LOAD_RATE = 50_000
 @contextlib.contextmanager
 def limited(command: list[str], port: int, memory_bytes: int) -> Iterator[int]:
     """Runs a server in a new cgroup, and yields its process ID."""
-    is_version_1 = Path("/sys/fs/cgroup/memory").is_dir()
-    group = Path("/sys/fs/cgroup", "memory" if is_version_1 else "", f"corewheel-spill-{os.getpid()}")
-    group.mkdir()
-    try:
-        (group / ("memory.limit_in_bytes" if is_version_1 else "memory.max")).write_text(str(memory_bytes + SLACK_BYTES))
-        enter = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs"), "taskset", "-c", str(CPUS[0])]
-        with subprocess.Popen([*enter, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    with MemoryGroup() as group:
+        group.limit(memory_bytes)
+        with group.starting():
+            process = subprocess.Popen(["taskset", "-c", str(CPUS[0]), *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        with process:
             try:
                 wait_for("the server", lambda: socket.create_connection(("127.0.0.1", port))).close()
                 yield process.pid
             finally:
                 process.kill()
-    finally:
-        wait_for("an empty cgroup", lambda: not (group / "cgroup.procs").read_text())
-        group.rmdir()
 
 
 class Bench:
@@ -90,11 +84,36 @@ def info(port: int) -> dict[str, str]:
         return dict(resp.info(client))
 
 
+def save(port: int) -> float:
+    started = time.monotonic()
+    with resp.Client(port, timeout=600) as client:
+        client.call("SAVE")
+    return time.monotonic() - started
+
+
+def wait_for_data(port: int) -> None:
+    while info(port)["loading"] != "0":
+        time.sleep(0.005)
+
+
+def restart(command: list[str], port: int, memory_bytes: int, folder: str) -> tuple[float, int]:
+    """The seconds until a server has loaded files that are not in the page cache, and its peak resident bytes."""
+    os.sync()
+    for path in filter(Path.is_file, Path(folder).rglob("*")):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    started = time.monotonic()
+    with limited(command, port, memory_bytes) as pid:
+        wait_for_data(port)
+        return time.monotonic() - started, status_bytes(pid, "VmHWM")
+
+
 def measure_corewheel(options: argparse.Namespace, folder: str) -> float:
     port, memory = free_port(), options.memory_mb * MIB
     flags = f"--port {port} --cores {CPUS[0]} --http-port off --grpc-port off --dir {folder}/data --durability none"
+    unlimited = [options.server, "server", *flags.split()]
     # The data takes about 60% of the disk limit, so that overwrites soon need compaction.
-    command = [options.server, "server", *flags.split(), "--maxmemory", str(memory), "--disk-limit", str(memory * 7)]
+    command = [*unlimited, "--maxmemory", str(memory), "--disk-limit", str(memory * 7)]
     bench = Bench(options, port, folder)
     with limited(command, port, memory) as pid:
         empty = status_bytes(pid, "VmRSS")
@@ -117,15 +136,16 @@ def measure_corewheel(options: argparse.Namespace, folder: str) -> float:
         print(f"p99 of hot GETs: {quiet:.0f} µs quiet, {busy:.0f} µs during 5,000 GET/s, 5,000 SET/s and {compactions} compactions")
         print(f"write amplification {after['spill_write_amplification']}; {after['spill_blocking_reads']} blocking reads")
         print(f"peak resident memory: {(status_bytes(pid, 'VmHWM') - empty) / memory:.2f} times maxmemory")
-        started = time.monotonic()
-        with resp.Client(port, timeout=600) as client:
-            client.call("SAVE")
-        print(f"snapshot: {time.monotonic() - started:.1f} s")
-    started = time.monotonic()
-    with limited(command, port, memory) as pid:
-        wait_for("the data", lambda: info(port)["loading"] == "0", 600)
-        peak = (status_bytes(pid, "VmHWM") - empty) / memory
-        print(f"restart: {time.monotonic() - started:.1f} s, peak resident memory {peak:.2f} times maxmemory")
+        print(f"snapshot: {save(port):.2f} s")
+    incremental, peak = restart(command, port, memory, folder)
+    print(f"restart: {incremental:.2f} s, peak resident memory {(peak - empty) / memory:.2f} times maxmemory")
+    # A server without a disk limit writes a snapshot with every value.
+    with limited(unlimited, port, 2 * DATA_PER_MEMORY * memory):
+        wait_for_data(port)
+        save(port)
+    full, peak = restart(command, port, memory, folder)
+    print(f"full reload: {full:.2f} s, peak resident memory {(peak - empty) / memory:.2f} times maxmemory")
+    print(f"restart / full reload: {incremental / full:.2f}")
     return rate
 
 
