@@ -33,6 +33,11 @@ CPUS = sorted(os.sched_getaffinity(0))
 PEER_LOAD_RATE = 50_000
 
 
+def is_open(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 @contextlib.contextmanager
 def limited(command: list[str], port: int, memory_bytes: int) -> Iterator[int]:
     """Runs a server in a new cgroup, and yields its process ID."""
@@ -42,10 +47,12 @@ def limited(command: list[str], port: int, memory_bytes: int) -> Iterator[int]:
             process = subprocess.Popen(["taskset", "-c", str(CPUS[0]), *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         with process:
             try:
-                wait_for("the server", lambda: socket.create_connection(("127.0.0.1", port))).close()
+                wait_for("the server", lambda: is_open(port))
                 yield process.pid
             finally:
                 process.kill()
+    # The kernel closes the sockets of an io_uring after its process has ended.
+    wait_for("a closed port", lambda: not is_open(port))
 
 
 class Bench:
@@ -54,6 +61,8 @@ class Bench:
     def __init__(self, options: argparse.Namespace, port: int, folder: str, protocol: str = "resp") -> None:
         self.keys, self.folder = options.memory_mb * DATA_PER_MEMORY * 1024, folder
         self.command = [options.server, "bench", "-q", "--port", str(port), "--protocol", protocol, "--cpus", str(CPUS[-1]), "-s", "1024"]
+        # Two generators share a CPU, so neither may busy-wait.
+        self.command += ["--spin", "0"]
         self.duration = f"{options.seconds}s"
 
     def start(self, flags: str, name: str = "run") -> subprocess.Popen[bytes]:
@@ -140,7 +149,7 @@ def measure_corewheel(options: argparse.Namespace, folder: str) -> float:
     incremental, peak = restart(command, port, memory, folder)
     print(f"restart: {incremental:.2f} s, peak resident memory {(peak - empty) / memory:.2f} times maxmemory")
     # A server without a disk limit writes a snapshot with every value.
-    with limited(unlimited, port, 2 * DATA_PER_MEMORY * memory):
+    with limited([*unlimited, "--maxmemory", str(memory * 7)], port, memory * 8):
         wait_for_data(port)
         save(port)
     full, peak = restart(command, port, memory, folder)

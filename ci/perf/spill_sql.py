@@ -20,20 +20,20 @@ from judge.tpcc import throughput
 
 DATA_PER_MEMORY = 5
 ACCOUNTS_PER_BRANCH = 100_000
-# In PostgreSQL, with the index.
-MB_PER_BRANCH = 15
+# In Corewheel. PostgreSQL needs 15, with its index.
+MB_PER_BRANCH = 12
 ROUNDS = 5
 
 
 def load(endpoint: Endpoint, branches: int) -> None:
-    """Unlike `pgbench -i`, uses transactions that fit in memory."""
+    """Unlike `pgbench -i`, uses transactions that fit in memory, and a filler that Corewheel cannot omit as padding."""
     endpoint.tool("pgbench", "-i", "-I", "dtp")
     with endpoint.connect() as connection:
         connection.execute(f"INSERT INTO pgbench_branches SELECT bid, 0 FROM generate_series(1, {branches}) bid")
         connection.execute(f"INSERT INTO pgbench_tellers SELECT tid, (tid + 9) / 10, 0 FROM generate_series(1, {10 * branches}) tid")
         for branch in range(1, branches + 1):
             keys = f"generate_series({(branch - 1) * ACCOUNTS_PER_BRANCH + 1}, {branch * ACCOUNTS_PER_BRANCH})"
-            connection.execute(f"INSERT INTO pgbench_accounts SELECT aid, {branch}, 0, '' FROM {keys} aid")
+            connection.execute(f"INSERT INTO pgbench_accounts SELECT aid, {branch}, 0, repeat('x', 84) FROM {keys} aid")
         connection.execute("VACUUM ANALYZE")
 
 
