@@ -73,9 +73,9 @@ fn run() -> Result<(), Box<dyn Error>> {
     }
     let configure_log = logging::start();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    // The engine needs CPUs too, and fewer I/O threads send it larger batches.
+    // The engine needs CPUs too, and fewer I/O threads send it larger batches. With only one, a small machine is partly idle.
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2)));
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2 + 1));
     }
     // Each session may compute on one thread, and leave a cancelled parse behind on another.
     builder.max_blocking_threads(2 * setup.connections_max);
