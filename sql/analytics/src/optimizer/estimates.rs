@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use sql_executor::{ColumnSummary, Estimate, Scan, TableStatistics, selectivity};
 use sql_planner::schema::Table;
-use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, Node, Plan, TableScan};
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, Node, Plan, Subquery, TableScan};
 use sql_types::Datum;
 
 use super::cost;
@@ -17,12 +17,14 @@ use crate::rewrite::planned_inputs;
 use crate::run::Execution;
 use crate::{catalog, is_system};
 
-/// The assumed size of a function result or materialized `WITH` query.
-pub(super) const UNKNOWN_ROWS: f64 = 100.0;
+/// The assumed size of a function result, or of a materialized `WITH` query that was not estimated.
+const UNKNOWN_ROWS: f64 = 100.0;
 /// The assumed size of one iteration of a recursion.
 pub(super) const FEW_ROWS: f64 = 10.0;
 const UNKNOWN_DISTINCT_VALUES: f64 = 200.0;
 const PARTITIONS_MAX: usize = 256;
+/// How deeply materialized queries that read others are estimated. Each level plans them once more.
+const SHARED_DEPTH_MAX: usize = 2;
 
 pub(super) struct Estimates<'a> {
     execution: &'a Execution,
@@ -34,6 +36,12 @@ pub(super) struct Estimates<'a> {
     copies: HashMap<ColumnId, ColumnId>,
     /// The results of aggregates, with their functions and operands.
     results: HashMap<ColumnId, Expr>,
+    /// The columns that are copies of others apart from a few constant rows, as in grouping sets.
+    padded: HashMap<ColumnId, ColumnId>,
+    /// The columns of `VALUES` lists, with their list's first column and length.
+    constants: HashMap<ColumnId, (ColumnId, usize)>,
+    /// The rows of materialized queries, by their address.
+    shared: HashMap<usize, f64>,
 }
 
 /// What is known about a filtered table.
@@ -161,10 +169,18 @@ impl Relation {
     }
 }
 
+/// The query of a materialized result and its address, if its plan tells the size. DML in `WITH` has a plan that reads nothing.
+fn plannable(result: &Expr) -> Option<(usize, &Subquery)> {
+    let ExprKind::Subquery(subquery) = &result.kind else { return None };
+    let reads = subquery.query.plan.nodes().any(|node| matches!(node, Node::Scan(_) | Node::Shared(..) | Node::Expand(..)));
+    (reads && subquery.outer.is_empty()).then_some((Arc::as_ptr(subquery).addr(), subquery))
+}
+
 impl<'a> Estimates<'a> {
-    pub(super) async fn collect(plan: &Plan, execution: &'a Execution) -> Result<Self> {
+    /// `depth` counts the enclosing queries that are being estimated.
+    pub(super) async fn collect(plan: &Plan, execution: &'a Execution, depth: usize) -> Result<Self> {
         let (mut pending, mut scans, mut firsts, mut copies) = (vec![plan], Vec::new(), BTreeMap::new(), HashMap::new());
-        let mut results = HashMap::new();
+        let (mut results, mut padded, mut constants, mut queries) = (HashMap::new(), HashMap::new(), HashMap::new(), HashMap::new());
         while let Some(plan) = pending.pop() {
             if let Some((scan, filter)) = as_scan(plan) {
                 let address = std::ptr::from_ref(plan).addr();
@@ -175,15 +191,34 @@ impl<'a> Estimates<'a> {
                 copies
                     .extend(columns.iter().filter_map(|(id, expr)| Some((*id, expr.uncast().as_column().filter(|source| source != id)?))));
             }
-            if let Node::Aggregate(_, calls) = &plan.node {
-                let as_expr = |call: &AggregateCall| {
-                    Expr::new(ExprKind::Call(call.function.clone()), operands(call).cloned().collect(), call.function.ret)
-                };
-                results.extend(calls.iter().map(|(id, call)| (*id, as_expr(call))));
+            match &plan.node {
+                Node::Aggregate(_, calls) => {
+                    let as_expr = |call: &AggregateCall| {
+                        Expr::new(ExprKind::Call(call.function.clone()), operands(call).cloned().collect(), call.function.ret)
+                    };
+                    results.extend(calls.iter().map(|(id, call)| (*id, as_expr(call))));
+                }
+                Node::SetOperation(union) if matches!(plan.inputs[1].node, Node::Values(..)) => {
+                    padded.extend(union.columns.iter().zip(&union.sides[0]).filter_map(|(id, value)| Some((*id, value.as_column()?))));
+                }
+                Node::Values(ids, rows) => constants.extend(ids.iter().map(|id| (*id, (ids[0], rows.len())))),
+                Node::Shared(_, result) if depth < SHARED_DEPTH_MAX => queries.extend(plannable(result)),
+                _ => {}
             }
             pending.extend(&plan.inputs[..planned_inputs(plan)]);
         }
-        Ok(Self { execution, scans: try_join_all(scans).await?.into_iter().collect(), firsts, copies, results })
+        let mut shared = HashMap::new();
+        for (address, subquery) in queries {
+            // The query may never run, so its errors do not count yet.
+            if let Ok(best) = super::optimize_at(&subquery.query.plan, execution, depth + 1).await {
+                shared.insert(address, best.estimate.rows);
+            }
+        }
+        Ok(Self { execution, scans: try_join_all(scans).await?.into_iter().collect(), firsts, copies, results, padded, constants, shared })
+    }
+
+    pub(super) fn shared_rows(&self, result: &Expr) -> f64 {
+        plannable(result).and_then(|(address, _)| self.shared.get(&address).copied()).unwrap_or(UNKNOWN_ROWS)
     }
 
     /// The scan from which a column comes, by its first column, and the column's position in its table.
@@ -243,16 +278,23 @@ impl<'a> Estimates<'a> {
 
     /// The number of groups that keys form among `rows` rows.
     pub(super) fn groups<'e>(&self, keys: impl IntoIterator<Item = &'e Expr>, rows: f64) -> f64 {
-        let (mut tables, mut others) = (BTreeMap::<_, (&Relation, Vec<_>)>::new(), 1.0);
+        let (mut tables, mut lists, mut others) = (BTreeMap::<_, (&Relation, Vec<_>)>::new(), BTreeMap::new(), 1.0);
         for key in keys.into_iter().filter(|key| key.as_literal().is_none()) {
-            match key.uncast().as_column().and_then(|id| self.source(id)) {
+            // A key that some grouping sets omit is its value or NULL.
+            let value = match (&key.kind, &key.args[..]) {
+                (ExprKind::Case, [_, value, otherwise]) if otherwise.as_literal().is_some() => value,
+                _ => key,
+            };
+            let column = value.uncast().as_column().map(|id| self.padded.get(&id).copied().unwrap_or(id));
+            match column.and_then(|id| self.source(id)) {
                 Some((first, relation, position)) => tables.entry(first).or_insert((relation, Vec::new())).1.push(position),
+                None if let Some((list, len)) = column.and_then(|id| self.constants.get(&id)) => _ = lists.insert(*list, *len as f64),
                 None if key.as_column().is_some() => others *= UNKNOWN_DISTINCT_VALUES.max(rows / FEW_ROWS),
                 None => others *= UNKNOWN_DISTINCT_VALUES,
             }
         }
         let known = tables.values().map(|(relation, columns)| relation.distinct(columns).min(relation.estimate.rows));
-        (others * known.product::<f64>()).clamp(1.0, rows.max(1.0))
+        (others * known.chain(lists.into_values()).product::<f64>()).clamp(1.0, rows.max(1.0))
     }
 
     /// The fraction of the pairs of two inputs, with `rows` rows, whose keys are equal.

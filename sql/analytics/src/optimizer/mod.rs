@@ -16,6 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use sql_executor::{Context, Estimate};
 use sql_planner::locking::{TableLock, recheck};
 use sql_planner::{ColumnId, Expr, Node, Plan, SortKey};
@@ -63,13 +64,19 @@ struct Optimizer<'a> {
 }
 
 pub(crate) async fn optimize(plan: &Plan, execution: &Execution) -> Result<Tree> {
-    let (context, tuning) = (&*execution.context, &execution.tuning);
-    let plan = rewrite::simplify(plan.clone(), context, tuning.decorrelation);
-    let estimates = Estimates::collect(&plan, execution).await?;
-    let (known, steps, failure) = Default::default();
-    let optimizer = Optimizer { context, tuning, estimates: &estimates, known, steps, failure };
-    let best = optimizer.search(&plan, &Goal { fraction: if context.is_suspendable() { UNKNOWN_FRACTION } else { 1.0 }, ..ALL });
-    best.ok_or_else(|| optimizer.failure.take().map_or_else(|| Failure::internal("the optimizer found no plan"), Failure))
+    optimize_at(plan, execution, 0).await
+}
+
+fn optimize_at<'a>(plan: &'a Plan, execution: &'a Execution, depth: usize) -> BoxFuture<'a, Result<Tree>> {
+    Box::pin(async move {
+        let (context, tuning) = (&*execution.context, &execution.tuning);
+        let plan = rewrite::simplify(plan.clone(), context, tuning.decorrelation);
+        let estimates = Estimates::collect(&plan, execution, depth).await?;
+        let (known, steps, failure) = Default::default();
+        let optimizer = Optimizer { context, tuning, estimates: &estimates, known, steps, failure };
+        let best = optimizer.search(&plan, &Goal { fraction: if context.is_suspendable() { UNKNOWN_FRACTION } else { 1.0 }, ..ALL });
+        best.ok_or_else(|| optimizer.failure.take().map_or_else(|| Failure::internal("the optimizer found no plan"), Failure))
+    })
 }
 
 fn operator(kind: Kind, inputs: Vec<Tree>, estimate: Estimate) -> Tree {
@@ -165,7 +172,9 @@ impl Optimizer<'_> {
         match &plan.node {
             Node::Scan(scan) => self.scan(plan, scan, goal),
             Node::Values(_, rows) => source(Kind::Values(plan.node.defined_columns(), rows.clone()), rows.len() as f64),
-            Node::Shared(columns, subquery) => source(Kind::Shared(columns.clone(), subquery.clone()), estimates::UNKNOWN_ROWS),
+            Node::Shared(columns, subquery) => {
+                source(Kind::Shared(columns.clone(), subquery.clone()), self.estimates.shared_rows(subquery))
+            }
             Node::WorkTable(id, columns) => source(Kind::WorkTable(*id, columns.clone()), estimates::FEW_ROWS),
             // A key that can fail might rely on the condition to remove rows first.
             Node::Filter(_) if goal.lookup.iter().any(|(_, value)| !cannot_fail(value)) => None,
