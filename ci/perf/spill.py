@@ -30,7 +30,7 @@ MIB = 1 << 20
 DATA_PER_MEMORY = 5
 CPUS = sorted(os.sched_getaffinity(0))
 # Requests per second while a peer is loaded. memcached drops values that arrive faster than it can write them.
-PEER_LOAD_RATE = 50_000
+PEER_LOAD_RATE = 20_000
 
 
 def is_open(port: int) -> bool:
@@ -161,7 +161,7 @@ def measure_corewheel(options: argparse.Namespace, folder: str) -> float:
 def measure_peer(options: argparse.Namespace, name: str, folder: str) -> float:
     port, memory_mb = free_port(), options.memory_mb
     if name == "memcached":
-        extstore = f"ext_path={folder}/extstore:{memory_mb * 12}m,ext_threads=8,ext_item_size=256"
+        extstore = f"ext_path={folder}/extstore:{memory_mb * 12}m,ext_threads=8,ext_item_size=256,ext_item_age=1,ext_max_sleep=10000"
         command = [options.memcached, *f"-u root -l 127.0.0.1 -p {port} -t 1 -m {memory_mb} -o {extstore}".split()]
     else:
         settings = {"port": port, "bind": "127.0.0.1", "dir": folder, "workers": 1, "rocksdb.block_cache_size": memory_mb // 2}
