@@ -118,12 +118,12 @@ class Estimates(Case):
         self.assert_near("select * from s where n < 0")
 
     def test_materialized_queries_and_grouping_sets_are_estimated(self) -> None:
-        self.db.execute("set enable_cardinality_feedback = off; create table m as select g, g % 10 a from generate_series(1, 4000) g")
-        self.assert_near("with x as materialized (select * from m) select * from x")
-        self.assert_near("with x as materialized (select * from m where a = 1), y as materialized (table x) select * from y")
-        self.assert_near("select a, count(*) from m group by rollup (a)", factor=2)
+        self.db.execute("set enable_cardinality_feedback = off; create table z as select g, g % 10 a from generate_series(1, 4000) g")
+        self.assert_near("with x as materialized (select * from z) select * from x")
+        self.assert_near("with x as materialized (select * from z where a = 1), y as materialized (table x) select * from y")
+        self.assert_near("select a, count(*) from z group by rollup (a)", factor=2)
         chain = "".join(f", x{n + 1} as (select l.g from x{n} l join x{n} r using (g))" for n in range(24))
-        self.assertEqual(outcome(self.db, f"with x0 as (select g from m where g = 1){chain} table x24"), [(1,)])
+        self.assertEqual(outcome(self.db, f"with x0 as (select g from z where g = 1){chain} table x24"), [(1,)])
 
     def test_statistics_give_the_mean_width(self) -> None:
         self.db.execute("create table widths as select repeat('x', 100 * (g % 3)) as t from generate_series(1, 300) g")
