@@ -220,6 +220,13 @@ class Spill(unittest.TestCase):
             self.assertEqual(json.load(response)["spill"]["capacity_bytes"], 96 << 20)
         self.assertRegex(self.tool("doctor", "--port", self.server.port).stdout, r"cold data.*of 96.* on disk")
 
+    def test_full_memory_is_healthy_while_data_can_spill(self) -> None:
+        self.start("--durability", "none")
+        self.fill(KEYS // 2)
+        self.assert_values(range(KEYS // 2))
+        self.assertNotIn("eviction is disabled", self.tool("doctor", "--port", self.server.port).stdout)
+        self.assertNotIn("eviction is disabled", str(self.client.call("MEMORY", "DOCTOR")))
+
     def test_bad_settings_are_refused(self) -> None:
         directory = self.enterContext(tempfile.TemporaryDirectory())
         for flags, error in [

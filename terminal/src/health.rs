@@ -53,19 +53,20 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     found
 }
 
-/// High memory usage is a problem only if eviction cannot free space.
+/// High memory usage is a problem only if neither eviction nor spilling can free space.
 fn memory(info: &Info) -> Option<Problem> {
     let (used, max) = (info.count("used_memory")?, info.count("maxmemory")?);
     let share = used as f64 / max as f64;
+    let limit = if info.is("spill_status", "full") { "--disk-limit" } else { "maxmemory" };
     if info.is("memory_full", "1") {
         let what = format!("memory is full ({} of {}), so writes are rejected", bytes(used), bytes(max));
-        return Some(Problem { what, fix: "raise maxmemory, delete data, or choose a maxmemory-policy that can evict".to_owned() });
+        return Some(Problem { what, fix: format!("raise {limit}, delete data, or choose a maxmemory-policy that can evict") });
     }
-    if max == 0 || share < FULL || !info.is("maxmemory_policy", "noeviction") {
+    if max == 0 || share < FULL || !info.is("maxmemory_policy", "noeviction") || info.is("spill_status", "ok") {
         return None;
     }
     let what = format!("memory is {} full ({} of {}) and eviction is disabled", percent(share), bytes(used), bytes(max));
-    Some(Problem { what, fix: "raise maxmemory, set TTLs, or CONFIG SET maxmemory-policy allkeys-adaptive".to_owned() })
+    Some(Problem { what, fix: format!("raise {limit}, set TTLs, or CONFIG SET maxmemory-policy allkeys-adaptive") })
 }
 
 fn memory_pressure(info: &Info, found: &mut Vec<Problem>) {
@@ -216,6 +217,7 @@ mod tests {
         check("loading:0 used_memory:10 maxmemory:100 maxmemory_policy:noeviction core0:utilisation=0.9 slave0:state=online,lag=1", &[]);
         check("used_memory:99 maxmemory:100 maxmemory_policy:allkeys-lru", &[]);
         check("used_memory:99 maxmemory:0 maxmemory_policy:noeviction", &[]);
+        check("used_memory:99 maxmemory:100 maxmemory_policy:noeviction spill_status:ok", &[]);
         check("", &[]);
     }
 

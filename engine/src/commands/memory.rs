@@ -154,15 +154,16 @@ pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
         let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
-        reply.verbatim(advice(&Usage::of(&cores), max, machine, config::settings::extended::policy_name(settings), evicted).as_bytes());
+        let (policy, can_spill) = (config::settings::extended::policy_name(settings), ctx.shared().spill.has_relief());
+        reply.verbatim(advice(&Usage::of(&cores), max, machine, policy, evicted, can_spill).as_bytes());
     });
 }
 
-fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64) -> String {
+fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64, can_spill: bool) -> String {
     const MIB: u64 = 1024 * 1024;
     let (used, limited) = (usage.used_bytes(), usage.limited_bytes());
     let mut found = Vec::new();
-    if limited > max / 100 * 90 {
+    if limited > max / 100 * 90 && !can_spill {
         found.push(if policy == "noeviction" {
             format!(
                 "Memory is {} % full and eviction is disabled, so writes will soon fail with OOM. Raise maxmemory, let keys \
@@ -263,16 +264,16 @@ mod tests {
 
     #[test]
     fn doctor_reports_each_memory_problem() {
-        assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0).starts_with("No memory problems"));
-        assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "noeviction", 0).contains("OOM"));
-        assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7).contains("7 keys were evicted"));
-        assert!(advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0).contains("OOM killer"));
-        assert!(advice(&usage(GIB / 8, GIB / 4), GIB, 4 * GIB, "noeviction", 0).contains("Client buffers use"));
+        assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0, false).starts_with("No memory problems"));
+        assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "noeviction", 0, false).contains("OOM"));
+        assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7, false).contains("7 keys were evicted"));
+        assert!(advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0, false).contains("OOM killer"));
+        assert!(advice(&usage(GIB / 8, GIB / 4), GIB, 4 * GIB, "noeviction", 0, false).contains("Client buffers use"));
         let mut bloated = usage(GIB / 2, 0);
         bloated.resident_bytes = 2 * GIB;
-        assert!(advice(&bloated, GIB, 4 * GIB, "noeviction", 0).contains("MEMORY PURGE"));
+        assert!(advice(&bloated, GIB, 4 * GIB, "noeviction", 0, false).contains("MEMORY PURGE"));
         let mut slow = usage(GIB / 2, 0);
         slow.client_output_max = 33 << 20;
-        assert!(advice(&slow, GIB, 4 * GIB, "noeviction", 0).contains("33 MiB of unread replies"));
+        assert!(advice(&slow, GIB, 4 * GIB, "noeviction", 0, false).contains("33 MiB of unread replies"));
     }
 }
