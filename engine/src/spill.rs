@@ -78,6 +78,8 @@ pub(crate) struct Spiller {
     planned_bytes: usize,
     /// At the last plan, spilling could free no more memory.
     was_exhausted: bool,
+    /// At the last plan, memory was over its limit and spilling could free some.
+    was_behind: bool,
     /// Some request waits for memory.
     has_stalled_writes: bool,
     due: Option<MonotonicNs>,
@@ -94,6 +96,8 @@ pub(crate) struct Context<'a, K> {
     pub(crate) limit_bytes: usize,
     /// This core's memory outside the shard.
     pub(crate) overhead_bytes: usize,
+    /// The part of it that the WAL has yet to write.
+    pub(crate) wal_backlog_bytes: usize,
     /// Whether any work holds or awaits a key lock.
     pub(crate) has_waiters: bool,
     pub(crate) now: Now,
@@ -184,6 +188,7 @@ impl Spiller {
             laps_left: 0,
             planned_bytes: usize::MAX,
             was_exhausted: false,
+            was_behind: false,
             has_stalled_writes: false,
             due: None,
             search_next: MonotonicNs(0),
@@ -204,6 +209,11 @@ impl Spiller {
     /// When [`Spiller::poll`] must run at the latest, apart from the periodic tick.
     pub(crate) fn due(&self) -> Option<MonotonicNs> {
         if self.driver.has_work() { Some(MonotonicNs(0)) } else { self.due }
+    }
+
+    /// Whether background writes must wait. It changes only between iterations, so that waiting requests cannot starve them.
+    pub(crate) fn delays_maintenance(&self) -> bool {
+        self.was_behind
     }
 
     /// Call when a request starts to wait for the disk.
@@ -253,8 +263,12 @@ impl Spiller {
         if let Some(shard) = shard {
             actions.measures_overhead = self.plan(shard, &cx);
             if shard.is_spill_behind() {
+                self.was_behind = true;
                 self.poll_by(cx.now.monotonic.0 + POLL_NS);
             } else {
+                if std::mem::take(&mut self.was_behind) {
+                    self.poll_by(cx.now.monotonic.0);
+                }
                 actions.retries_waiters |= std::mem::take(&mut self.has_stalled_writes);
             }
         }
@@ -307,7 +321,9 @@ impl Spiller {
 
     /// Sets how far the shard may grow until the next poll. Returns whether that poll needs a new measurement of the overhead.
     fn plan<K>(&mut self, shard: &mut Shard, cx: &Context<'_, K>) -> bool {
-        let is_exhausted = shard.is_spill_exhausted() && !self.driver.is_writing();
+        // A slow WAL makes writes wait, like a slow spill log.
+        let awaits_wal = cx.wal_backlog_bytes > cx.limit_bytes / MARGIN_DIVISOR / self.shared.accounts.len();
+        let is_exhausted = shard.is_spill_exhausted() && !self.driver.is_writing() && !awaits_wal;
         // The last measurement may have caught a peak, which must not cause evictions or OOM.
         let must_measure = !std::mem::replace(&mut self.was_exhausted, is_exhausted) && is_exhausted;
         if must_measure {

@@ -136,8 +136,8 @@ impl<K: Kernel> Core<K> {
             self.visit_all_subsystems();
         }
         // While data is loaded, read buffers and the cores' shares of memory change too quickly for the periodic tick.
-        if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, mesh, now, .. } = self
-            && ((SpillHost { kernel, executor, transfer, timers, memory, mesh, now: *now }).poll(spiller)? || self.is_loading())
+        if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, wal, mesh, now, .. } = self
+            && ((SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now: *now }).poll(spiller)? || self.is_loading())
         {
             self.share_memory();
         }

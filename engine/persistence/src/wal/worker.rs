@@ -199,6 +199,11 @@ impl Wal {
         own.map_or(0, |bytes| bytes + buffer.memory_bytes())
     }
 
+    /// The memory that will be freed when the disk or the replica set has caught up. None will while the WAL refuses writes.
+    pub fn backlog_bytes(&self, buffer: &WalBuffer) -> usize {
+        if buffer.refuses_all() { 0 } else { buffer.closed_bytes() + self.replicated.as_ref().map_or(0, ReplicatedLog::memory_bytes) }
+    }
+
     /// Statistics for `INFO`, given the number of commit waiters.
     pub fn stats(&self, buffer: &WalBuffer, waiters: usize) -> Option<LogStats> {
         Some(LogStats {

@@ -9,6 +9,7 @@ use crate::runtime::fatal::FatalError;
 use crate::spill::{Context, Spiller};
 use crate::txn::shard_transfer::ShardTransfer;
 use netio::{Kernel, Now};
+use persistence::wal::Wal;
 
 /// The parts of a core that its spiller works with.
 pub(crate) struct SpillHost<'a, K: Kernel> {
@@ -17,6 +18,7 @@ pub(crate) struct SpillHost<'a, K: Kernel> {
     pub(crate) transfer: &'a ShardTransfer,
     pub(crate) timers: &'a mut Timers,
     pub(crate) memory: &'a MemoryBudget,
+    pub(crate) wal: &'a Wal,
     pub(crate) mesh: &'a mut Mesh<K::Waker>,
     pub(crate) now: Now,
 }
@@ -25,13 +27,14 @@ impl<K: Kernel> SpillHost<'_, K> {
     /// Runs at the end of an event-loop iteration. Returns whether the core must measure its overhead again.
     #[inline(never)]
     pub(crate) fn poll(self, spiller: &mut Spiller) -> Result<bool, FatalError> {
-        let SpillHost { kernel, executor, transfer, timers, memory, mesh, now } = self;
+        let SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now } = self;
         if timers.is_quiet(now.monotonic) && !spiller.has_work(&executor.shard) {
             return Ok(false);
         }
         let limit_bytes = Some(executor.settings.memory_bytes_max as usize).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX / 2);
         let (shard, has_waiters) = (transfer.is_available().then_some(&mut executor.shard), !executor.holds.is_empty());
-        let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.overhead_bytes, has_waiters, now };
+        let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
+        let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.overhead_bytes, wal_backlog_bytes, has_waiters, now };
         let actions = spiller.poll(cx).map_err(FatalError::spill)?;
         if actions.retries_waiters {
             executor.holds.request_retry();

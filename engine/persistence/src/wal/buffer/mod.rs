@@ -334,6 +334,11 @@ impl WalBuffer {
         self.closed_bytes > WAITING_BYTES_MAX
     }
 
+    /// The size of the frames that wait for the writer.
+    pub(super) fn closed_bytes(&self) -> usize {
+        self.closed_bytes
+    }
+
     /// The memory held by this buffer.
     pub fn memory_bytes(&self) -> usize {
         self.closed_bytes + self.filling.bytes.capacity() + self.spare.capacity() + size_of_val(&*self.fresh)
