@@ -112,6 +112,11 @@ pub(crate) struct Actions {
     pub(crate) measures_overhead: bool,
 }
 
+/// Whether background writes must wait. It changes only between iterations, so that waiting requests cannot starve them.
+pub(crate) fn delays_maintenance(spiller: Option<&Spiller>) -> bool {
+    spiller.is_some_and(|spiller| spiller.was_behind)
+}
+
 impl Shared {
     /// The cores that can spill now.
     fn spillers(&self) -> impl Iterator<Item = &Account> {
@@ -209,11 +214,6 @@ impl Spiller {
     /// When [`Spiller::poll`] must run at the latest, apart from the periodic tick.
     pub(crate) fn due(&self) -> Option<MonotonicNs> {
         if self.driver.has_work() { Some(MonotonicNs(0)) } else { self.due }
-    }
-
-    /// Whether background writes must wait. It changes only between iterations, so that waiting requests cannot starve them.
-    pub(crate) fn delays_maintenance(&self) -> bool {
-        self.was_behind
     }
 
     /// Call when a request starts to wait for the disk.

@@ -2,6 +2,7 @@
 
 use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
+use crate::spill::delays_maintenance;
 use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
 use shards::Db;
@@ -16,7 +17,7 @@ impl<K: Kernel> Core<K> {
         }
         // First, so that compaction cannot overtake a blocked watcher.
         self.serve_store_waiters();
-        if self.may_maintain_stores() {
+        if self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()) {
             let now = self.now_ms();
             self.executor.shard.change_stores(|stores| stores.maintain(now));
             self.executor.journal.record_stores(&self.executor.shard, now);
@@ -30,7 +31,11 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn stores_due(&self) -> MonotonicNs {
         let stores = self.executor.shard.stores();
-        let own_ms = if stores.has_garbage() { Some(0) } else { stores.due().filter(|_| self.may_maintain_stores()) };
+        let own_ms = if stores.has_garbage() {
+            Some(0)
+        } else {
+            stores.due().filter(|_| self.may_write_stores() && !delays_maintenance(self.spiller.as_deref()))
+        };
         let own = own_ms.map_or(NEVER, |due_ms| {
             let ns =
                 due_ms.saturating_sub(self.now.wall.0).saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000);
@@ -38,10 +43,6 @@ impl<K: Kernel> Core<K> {
         });
         let due = own.min(self.blocked.stores.due(self.executor.shard.stores(), || self.may_write_stores()));
         if due == NEVER || (self.transfer.is_available() && !self.is_loading()) { due } else { NEVER }
-    }
-
-    fn may_maintain_stores(&self) -> bool {
-        self.may_write_stores() && !self.spiller.as_ref().is_some_and(|spiller| spiller.delays_maintenance())
     }
 
     /// Whether deadlines, compaction and woken commands may write.
