@@ -15,6 +15,7 @@ const PREFIX: &str = "COREWHEEL_";
 /// Variables with that prefix that are not settings.
 const NO_SETTINGS: &[&str] = &[
     "CONFIG",
+    "CONNECT",
     "ENCRYPTION_KEY",
     "FROM_PASSWORD",
     "FUZZ_SECONDS",

@@ -7,6 +7,7 @@ extern crate client;
 mod admin_client;
 mod cluster_backups;
 mod config_command;
+mod connect;
 mod daemon;
 mod demo;
 mod force_recover;
@@ -118,6 +119,13 @@ enum Command {
     Repair(tools::integrity::RepairOptions),
     /// Export a running server's data to a file.
     Export(Box<tools::export::ExportOptions>),
+    /// Mirror PostgreSQL tables into a server.
+    #[command(disable_help_flag = true)]
+    Connect {
+        /// The arguments of corewheel-connect; --help lists them.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
     /// Create, list, verify and prune backups.
     Backup(tools::backup::BackupOptions),
     /// Restore a data directory from a backup, optionally to a point in time.
@@ -212,6 +220,7 @@ fn main() -> ExitCode {
         Command::Check(options) => tools::integrity::check(options),
         Command::Repair(options) => tools::integrity::repair(options),
         Command::Export(options) => tools::export::run(*options),
+        Command::Connect { arguments } => connect::run(&arguments),
         Command::Backup(options) => tools::backup::run(options),
         Command::Restore(options) => tools::backup::restore::run(options),
         Command::Completions { shell } => {
