@@ -1,0 +1,128 @@
+//! The flags that name a Corewheel server, and an authenticated connection to one node.
+
+use super::resp::{Args, Reply};
+use crate::error::{Error, Result};
+use crate::stream::{Address, Stream};
+use crate::tls::{TlsFiles, Verify};
+use crate::url::Url;
+use std::io::BufReader;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Short, so that a frozen node does not delay the search for the leader.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Corewheel")]
+pub(crate) struct ServerOptions {
+    /// A node's main port: HOST:PORT, redis://user@host:port/namespace, or rediss:// for TLS
+    #[arg(long, value_name = "URL", default_value = "127.0.0.1:6379")]
+    to: String,
+    /// Further nodes, in case that one is down at startup
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(value_parser = |text: &str| Address::parse(text).ok_or("expected HOST:PORT"))]
+    seeds: Vec<Address>,
+    /// Namespace name or number [default: the URL's, or 0]
+    #[arg(long, short)]
+    namespace: Option<String>,
+    /// File whose first line is the password [default: the URL's, or $COREWHEEL_PASSWORD]
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsFiles,
+    /// Name to expect in every node's certificate [default: its host]
+    #[arg(long, value_name = "NAME")]
+    sni: Option<String>,
+}
+
+pub(crate) struct Config {
+    pub(crate) seeds: Vec<Address>,
+    pub(crate) namespace: String,
+    auth: Option<Args>,
+    tls: Option<Arc<rustls::ClientConfig>>,
+    sni: Option<String>,
+}
+
+impl ServerOptions {
+    pub(crate) fn resolve(&self) -> Result<Config> {
+        let url = Url::parse(&self.to, &["redis", "rediss"], 6379)?;
+        let (is_tls, password) = (url.scheme == "rediss", url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?);
+        if !url.parameters.is_empty() {
+            return Err(Error::Usage("the URL of --to takes no parameters".into()));
+        }
+        if !is_tls && (self.tls != TlsFiles::default() || self.sni.is_some()) {
+            return Err(Error::Usage("TLS options require a rediss:// URL".into()));
+        }
+        if url.user.is_some() && password.is_none() {
+            return Err(Error::Usage("a username requires a password: use --password-file or COREWHEEL_PASSWORD".into()));
+        }
+        Ok(Config {
+            seeds: [&[url.address], &self.seeds[..]].concat(),
+            namespace: self.namespace.clone().or(url.database).unwrap_or("0".into()),
+            auth: password.map(|password| Args::of(&["AUTH", url.user.as_deref().unwrap_or("default"), &password])),
+            tls: is_tls.then(|| self.tls.load(Verify::ChainAndName)).transpose()?,
+            sni: self.sni.clone(),
+        })
+    }
+}
+
+pub(crate) struct Connection {
+    input: BufReader<Stream>,
+    label: String,
+}
+
+impl Connection {
+    pub(crate) fn open(config: &Config, address: &Address) -> Result<Connection> {
+        let label = format!("Corewheel at {address}");
+        let failed = |error| Error::from(error).about(&label);
+        let mut stream = Stream::connect(address, LOGIN_TIMEOUT).map_err(failed)?;
+        if let Some(tls) = &config.tls {
+            stream
+                .start_tls(tls, config.sni.as_ref().unwrap_or(&address.host))
+                .map_err(|error| Error::from(error).about("TLS").about(&label))?;
+        }
+        let mut connection = Connection { input: BufReader::new(stream), label };
+        if let Some(auth) = &config.auth {
+            connection.call(auth)?;
+        }
+        connection.call(&Args::of(&["SELECT", &config.namespace])).map_err(|error| match error {
+            Error::Fatal(_) => error.about(format!("cannot select namespace {}", config.namespace)),
+            _ => error,
+        })?;
+        connection.input.get_ref().socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        Ok(connection)
+    }
+
+    pub(crate) fn call(&mut self, args: &Args) -> Result<Reply> {
+        self.send(&args.request())?;
+        self.receive()
+    }
+
+    pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
+        self.input.get_mut().send(requests).map_err(|error| Error::from(error).about(&self.label))
+    }
+
+    pub(crate) fn receive(&mut self) -> Result<Reply> {
+        self.receive_unchecked().and_then(|reply| self.check(reply))
+    }
+
+    pub(crate) fn receive_unchecked(&mut self) -> Result<Reply> {
+        Reply::read(&mut self.input).map_err(|error| Error::from(error).about(&self.label))
+    }
+
+    /// Turns an error reply into an error. `FENCED` and `STALE` come from a connector's own scripts.
+    pub(crate) fn check(&self, reply: Reply) -> Result<Reply> {
+        let Reply::Error(text) = reply else { return Ok(reply) };
+        let kind = match text.split(' ').next().unwrap_or_default() {
+            "FENCED" | "NOLEASE" => Error::Fenced,
+            "STALE" => Error::Stale,
+            "MOVED" | "CROSSSLOT" | "READONLY" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN" | "LOADING" => Error::Transient,
+            "OOM" | "MISCONF" | "NOREPLICAS" | "BUSY" | "LIMIT" => Error::Transient,
+            _ if text.starts_with("ERR max number of clients") => Error::Transient,
+            _ => Error::Fatal,
+        };
+        Err(kind(text).about(&self.label))
+    }
+}

@@ -1,0 +1,7 @@
+//! A blocking client for a Corewheel server, replica set or sharded cluster.
+
+pub(crate) mod cluster;
+pub(crate) mod connection;
+pub(crate) mod lock;
+pub(crate) mod partition;
+pub(crate) mod resp;

@@ -1,0 +1,121 @@
+//! Seeded fuzzing of the parsers: valid input must round-trip, truncated input must fail, and corrupt input must not panic.
+//! `COREWHEEL_FUZZ_SEED` selects other cases.
+
+use crate::corewheel::resp::{Args, Reply};
+use crate::mirror::key;
+use crate::postgres::pgoutput::{self, Datum, Event, Lsn};
+use crate::url::Url;
+use fastrand::Rng;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+const FRAGMENTS: [&str; 14] = ["", "a", "é", ":", "%", "%3A", "%25", "3A", "\r\n", "@", "/", "?", "[", "-1"];
+
+#[test]
+fn replication_messages() {
+    for_each_case(|rng, texts| {
+        let mut bytes = [&b"w"[..], &[0; 24]].concat();
+        let event = random_event(rng, texts, &mut bytes);
+        assert_eq!(pgoutput::parse(&bytes), Ok(event));
+        assert!(pgoutput::parse(&bytes[..rng.usize(..bytes.len())]).is_err());
+        assert!(pgoutput::parse(&[&bytes[..], &[0]].concat()).is_err());
+        let _ = pgoutput::parse(&corrupt(rng, &bytes));
+    });
+}
+
+#[test]
+fn resp_replies() {
+    assert!(Reply::read(&mut "*1\r\n".repeat(100_000).as_bytes()).is_err());
+    for kind in ['$', '*'] {
+        assert!(Reply::read(&mut format!("{kind}{}\r\n", u64::MAX).as_bytes()).is_err());
+    }
+    for_each_case(|rng, texts| {
+        let bytes = Args::of(texts).request();
+        assert_eq!(Reply::read(&mut &bytes[..]).unwrap().items().iter().map(Reply::text).collect::<Vec<_>>(), texts);
+        assert!(Reply::read(&mut &bytes[..rng.usize(..bytes.len())]).is_err());
+        let _ = Reply::read(&mut &corrupt(rng, &bytes)[..]);
+    });
+}
+
+#[test]
+fn keys() {
+    for_each_case(|rng, texts| {
+        let encoded = key::encode("t:", texts.iter().copied()).into_bytes();
+        assert_eq!(key::decode("t:", &encoded).unwrap(), texts);
+        let other = corrupt(rng, &encoded);
+        assert_eq!(key::decode("t:", &other).is_some_and(|values| values == texts), other == encoded);
+    });
+}
+
+#[test]
+fn urls() {
+    for_each_case(|_, texts| {
+        let url = format!("a://user:{}@host", utf8_percent_encode(texts[0], NON_ALPHANUMERIC));
+        assert_eq!(Url::parse(&url, &["a"], 1).unwrap().password.unwrap_or_default(), texts[0]);
+        let _ = Url::parse(&texts.concat(), &["a"], 1);
+    });
+}
+
+fn for_each_case(check: impl Fn(&mut Rng, &[&str])) {
+    let mut rng = Rng::with_seed(std::env::var("COREWHEEL_FUZZ_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    for _ in 0..50_000 {
+        let texts: Vec<String> = (0..rng.u8(1..5)).map(|_| (0..rng.u8(..4)).filter_map(|_| rng.choice(FRAGMENTS)).collect()).collect();
+        check(&mut rng, &texts.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+}
+
+fn corrupt(rng: &mut Rng, bytes: &[u8]) -> Vec<u8> {
+    let mut bytes = bytes.to_vec();
+    for _ in 0..rng.u8(1..4) {
+        let (at, choices) = (rng.usize(..bytes.len()), [0, 0xff, rng.u8(..), bytes[rng.usize(..bytes.len())]]);
+        bytes.splice(at..at + rng.usize(..2), rng.choice(choices));
+    }
+    bytes
+}
+
+fn random_event<'a>(rng: &mut Rng, texts: &[&'a str], out: &mut Vec<u8>) -> Event<'a> {
+    let (tag, lsn, oid) = (rng.choice(*b"kBCRTIUD").unwrap(), rng.u64(..), rng.u32(..));
+    let (lsn_bytes, oid_bytes, count) = (lsn.to_be_bytes(), oid.to_be_bytes(), (texts.len() as u16).to_be_bytes());
+    if tag == b'k' {
+        out.clear();
+    }
+    out.push(tag);
+    let mut put = |parts: &[&[u8]]| out.extend(parts.concat());
+    match tag {
+        b'k' => {
+            put(&[&lsn_bytes, &[0; 8], &[1]]);
+            Event::Keepalive { sent: Lsn(lsn), wants_reply: true }
+        }
+        b'B' => {
+            put(&[&lsn_bytes, &[0; 12]]);
+            Event::Begin { commit: Lsn(lsn) }
+        }
+        b'C' => {
+            put(&[&[0; 9], &lsn_bytes, &[0; 8]]);
+            Event::Commit { end: Lsn(lsn) }
+        }
+        b'R' => {
+            put(&[&oid_bytes, b"schema\0table\0d", &count]);
+            texts.iter().for_each(|name| put(&[&[1], name.as_bytes(), &[0], &oid_bytes, &[0xff; 4]]));
+            Event::Relation { oid, columns: texts.iter().map(|name| (*name, oid)).collect() }
+        }
+        b'T' => {
+            put(&[&[0, 0], &count, &[0], &oid_bytes.repeat(texts.len())]);
+            Event::Truncate
+        }
+        _ => {
+            put(&[&oid_bytes]);
+            let old_tag = rng.choice(*b"KO").filter(|_| tag == b'D' || (tag == b'U' && rng.bool()));
+            let mut tuple = |tag| {
+                put(&[&[tag], &count]);
+                let row: Vec<_> = texts.iter().filter_map(|text| rng.choice([Datum::Null, Datum::Unchanged, Datum::Text(text)])).collect();
+                row.iter().for_each(|datum| match datum {
+                    Datum::Null => put(&[b"n"]),
+                    Datum::Unchanged => put(&[b"u"]),
+                    Datum::Text(text) => put(&[b"t", &(text.len() as u32).to_be_bytes(), text.as_bytes()]),
+                });
+                row
+            };
+            Event::Change { oid, old: old_tag.map(&mut tuple), new: (tag != b'D').then(|| tuple(b'N')) }
+        }
+    }
+}

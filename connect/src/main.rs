@@ -1,0 +1,38 @@
+//! `corewheel-connect`, which `corewheel connect` runs. Each connector is a module on top of the clients in `corewheel` and `postgres`.
+
+/// Prints a line to standard error. A closed pipe must not stop a connector.
+macro_rules! log {
+    ($($argument:tt)*) => {{
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)*) + "\n").as_bytes());
+    }};
+}
+
+mod corewheel;
+mod error;
+#[cfg(test)]
+mod fuzz;
+mod mirror;
+mod postgres;
+mod stream;
+mod tls;
+mod url;
+
+use clap::Parser;
+use error::Error;
+use std::process::ExitCode;
+
+/// Connects Corewheel to other databases.
+#[derive(Parser)]
+#[command(bin_name = "corewheel connect", version)]
+enum Command {
+    /// Keep PostgreSQL tables in hashes or JSON documents, through logical replication.
+    Mirror(mirror::Options),
+}
+
+fn main() -> ExitCode {
+    let Err(error) = match Command::parse() {
+        Command::Mirror(options) => mirror::run(&options),
+    };
+    log!("corewheel: {error}");
+    ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
+}

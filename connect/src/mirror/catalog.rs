@@ -1,0 +1,110 @@
+//! Reads a table's definition, and checks that it can be mirrored. The queries lock no table, so DDL does not block them.
+
+use super::key;
+use super::options::Mapping;
+use crate::error::{Error, Result};
+use crate::postgres::connection::Connection;
+use crate::postgres::pgoutput::Datum;
+use postgres_protocol::escape::escape_identifier;
+
+/// The table, then its partitions.
+const RELATIONS: &str = "
+    WITH RECURSIVE tree(oid, depth) AS (
+        SELECT to_regclass($1)::oid, 0
+        UNION ALL
+        SELECT inhrelid, depth + 1 FROM tree JOIN pg_inherits ON inhparent = tree.oid
+        WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
+    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname), relkind, relfilenode, CASE
+        WHEN relkind NOT IN ('r', 'p') OR relpersistence <> 'p' THEN 'it is not a logged table'
+        WHEN indrelid IS NULL THEN 'it has no primary key'
+        WHEN NOT indimmediate THEN 'its primary key is deferrable'
+        WHEN relreplident NOT IN ('d', 'f') AND NOT indisreplident THEN 'its replica identity must be DEFAULT or FULL' END
+    FROM tree JOIN pg_class c USING (oid) LEFT JOIN pg_index ON indrelid = c.oid AND indisprimary
+    WHERE c.oid = ANY (ARRAY(SELECT oid FROM tree))
+    ORDER BY depth, c.oid";
+
+/// The last column is only for the table's version: a column can be replaced by one of the same name, and an enum's labels renamed.
+const COLUMNS: &str = "
+    SELECT attname, atttypid, format_type(atttypid, -1), typoutput, array_position(conkey, attnum), attgenerated,
+        (attnum, ARRAY(SELECT enumlabel FROM pg_enum e WHERE enumtypid IN (t.oid, typelem, typbasetype) ORDER BY e.oid))
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
+    WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
+    ORDER BY attnum";
+
+pub(super) struct Table {
+    pub(super) oid: u32,
+    /// Qualified and quoted.
+    pub(super) name: String,
+    pub(super) prefix: String,
+    /// In pgoutput's order, and like it without generated columns.
+    pub(super) columns: Vec<Column>,
+    /// Indexes into `columns`.
+    pub(super) primary_key: Vec<usize>,
+    pub(super) partition_oids: Vec<u32>,
+    /// Changes whenever rows may have changed without replication messages. A rewrite, as by `ALTER TYPE ... USING`, shows as a new file.
+    pub(super) version: String,
+    is_partitioned: bool,
+}
+
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) type_oid: u32,
+    /// In SQL syntax.
+    pub(super) type_name: String,
+    /// Identifies the base type, also for a domain.
+    pub(super) output_function: String,
+}
+
+impl Table {
+    pub(super) fn describe(connection: &mut Connection, mapping: &Mapping) -> Result<Table> {
+        let refuse = |name: &str, reason: &str| Err(Error::Fatal(format!("cannot mirror {name}: {reason}")));
+        let parse_oid = |text: &str| text.parse().map_err(|_| Error::Fatal(format!("invalid OID {text:?}")));
+        let relations = connection.query::<5>(RELATIONS, &[&mapping.table])?;
+        let Some([oid, name, kind, ..]) = relations.first() else { return refuse(&mapping.table, "it does not exist") };
+        if let Some([_, name, .., problem]) = relations.iter().find(|[.., problem]| !problem.is_empty()) {
+            return refuse(name, problem);
+        }
+        let attributes = connection.query::<7>(COLUMNS, &[oid])?;
+        let parts = relations.iter().flatten().chain(attributes.iter().flatten()).chain([&mapping.prefix]);
+        let version = parts.flat_map(|part| [part, "\0"]).collect();
+        let (mut columns, mut primary_key) = (Vec::new(), std::collections::BTreeMap::new());
+        for [column, type_oid, type_name, output_function, key_position, generated, _] in attributes {
+            if let Ok(position) = key_position.parse::<u32>() {
+                if !generated.is_empty() {
+                    return refuse(name, "its primary key has a generated column");
+                }
+                primary_key.insert(position, columns.len());
+            }
+            if generated.is_empty() {
+                columns.push(Column { name: column, type_oid: parse_oid(&type_oid)?, type_name, output_function });
+            }
+        }
+        Ok(Table {
+            oid: parse_oid(oid)?,
+            name: name.clone(),
+            prefix: mapping.prefix.clone(),
+            columns,
+            primary_key: primary_key.into_values().collect(),
+            partition_oids: relations[1..].iter().map(|[oid, ..]| parse_oid(oid)).collect::<Result<_>>()?,
+            version,
+            is_partitioned: kind == "p",
+        })
+    }
+
+    /// The table in a statement: with its partitions, but without tables that inherit from it.
+    pub(super) fn reference(&self) -> String {
+        format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name)
+    }
+
+    pub(super) fn column_list(&self, indexes: impl Iterator<Item = usize>) -> String {
+        indexes.map(|index| escape_identifier(&self.columns[index].name)).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn key_of(&self, row: &[Datum<'_>]) -> Result<String> {
+        let value = |index: &usize| match row.get(*index) {
+            Some(Datum::Text(text)) if row.len() == self.columns.len() => Ok(*text),
+            _ => Err(Error::Stale(format!("a row of {} does not match its definition", self.name))),
+        };
+        Ok(key::encode(&self.prefix, self.primary_key.iter().map(value).collect::<Result<Vec<_>>>()?.into_iter()))
+    }
+}

@@ -1,0 +1,249 @@
+//! Writes rows to Corewheel in fenced batches.
+//!
+//! Each partition has a state key with the lock's holder, a batch number, the position up to which the partition has all changes, and the
+//! digest of the schema. It fails over, moves and is restored together with the partition's rows. A batch is one script per group, which
+//! compares the state keys, writes the rows and replaces the state keys:
+//!
+//! - The old value: the batch is applied. A script that fails halfway leaves the old value, and its writes can be repeated.
+//! - The new value: only the reply to an earlier attempt was lost, so the partition is skipped.
+//! - Anything else: a later holder has claimed the partition, or it has lost writes. The batch is rejected.
+//!
+//! A position is confirmed to PostgreSQL only when all partitions have it. A partition that is behind the slot has therefore lost data.
+
+use super::catalog::Column;
+use super::row::{Field, Format, Operation};
+use crate::corewheel::cluster::Cluster;
+use crate::corewheel::lock::Lock;
+use crate::corewheel::partition;
+use crate::corewheel::resp::Args;
+use crate::error::{Error, Result};
+use crate::postgres::pgoutput::Lsn;
+use std::collections::BTreeMap;
+
+/// A script pauses the shards that it uses, so batches are small. One grows to twice this to avoid splitting a transaction.
+const BATCH_ROWS: usize = 250;
+const BATCH_BYTES: usize = 1 << 20;
+
+const SCRIPT: &str = concat!("#!lua\n", include_str!("apply.lua"));
+/// Deletes and checkpoints must pass on a full server.
+const SCRIPT_ALLOW_OOM: &str = concat!("#!lua flags=allow-oom\n", include_str!("apply.lua"));
+
+/// Covers the transactions that committed before `lsn`, and the first `step` writes of the one that commits there.
+/// The default means that there is no complete copy.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) lsn: Lsn,
+    pub(super) step: u64,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    /// The value of the state key before the current batch.
+    stored: String,
+    /// Includes the current batch.
+    position: Position,
+    digest: u64,
+}
+
+impl State {
+    fn parse(stored: &str) -> State {
+        let parse = || {
+            let [_holder, _batch, lsn, step, digest] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
+            Some((Position { lsn: Lsn::parse(lsn).ok()?, step: step.parse().ok()? }, digest.parse().ok()?))
+        };
+        let (position, digest) = parse().unwrap_or_default();
+        State { stored: stored.to_owned(), position, digest }
+    }
+}
+
+#[derive(Default)]
+struct Batch {
+    /// The keys and operations of each partition whose state changes.
+    partitions: BTreeMap<usize, Vec<(Vec<u8>, Operation)>>,
+    rows: usize,
+    bytes: usize,
+}
+
+/// After an error, it must be claimed again.
+pub(super) struct Target<'a> {
+    pub(super) cluster: Cluster,
+    pub(super) format: Format,
+    lock: &'a Lock,
+    states: Vec<State>,
+    batch: Batch,
+}
+
+impl<'a> Target<'a> {
+    /// Puts the lock's token into every partition, which rejects all later writes of earlier holders.
+    pub(super) fn claim(cluster: Cluster, lock: &'a Lock, format: Format) -> Result<Target<'a>> {
+        let mut target = Target { cluster, format, lock, states: Vec::new(), batch: Batch::default() };
+        target.check_settings()?;
+        target.states = target.read_states()?;
+        // The lock was still ours after the read, so none of these values is from a later holder.
+        lock.verify()?;
+        target.write_states()?;
+        Ok(target)
+    }
+
+    /// The position that all partitions have reached.
+    pub(super) fn resume_from(&self, digest: u64) -> Result<Lsn> {
+        let lsn = self.states.iter().map(|state| state.position.lsn).min().unwrap_or_default();
+        if lsn == Lsn::default() {
+            return Err(Error::Stale("Corewheel has no complete copy".into()));
+        }
+        if self.states.iter().any(|state| state.digest != digest) {
+            return Err(Error::Stale("the tables, the publication, the PostgreSQL server or the options have changed".into()));
+        }
+        Ok(lsn)
+    }
+
+    /// Sets all partitions to a position, which may be earlier than their current one.
+    pub(super) fn reset(&mut self, lsn: Lsn, digest: u64) -> Result<()> {
+        self.flush()?;
+        self.states.iter_mut().for_each(|state| (state.position, state.digest) = (Position { lsn, step: 0 }, digest));
+        self.write_states()
+    }
+
+    /// Records that every transaction before `lsn` is applied. Without progress, it only checks that the state is intact.
+    pub(super) fn checkpoint(&mut self, lsn: Lsn) -> Result<()> {
+        self.flush()?;
+        let position = Position { lsn, step: 0 };
+        if self.states.iter().any(|state| state.position < position) {
+            self.states.iter_mut().for_each(|state| state.position = state.position.max(position));
+            return self.write_states();
+        }
+        let is_intact = self.read_states()?.iter().zip(&self.states).all(|(found, expected)| found.stored == expected.stored);
+        if is_intact { self.lock.check() } else { Err(state_changed()) }
+    }
+
+    pub(super) fn has_reached(&self, key: &str, position: Position) -> bool {
+        self.states[partition::of_key(key.as_bytes())].position >= position
+    }
+
+    /// Adds an operation to the batch, unless its partition is already past `position`. The rows of a copy have no position.
+    pub(super) fn push(&mut self, key: Vec<u8>, operation: Operation, position: Option<Position>) -> Result<()> {
+        if self.batch.rows >= 2 * BATCH_ROWS || self.batch.bytes >= 2 * BATCH_BYTES {
+            self.flush()?;
+        }
+        let partition = partition::of_key(&key);
+        match position {
+            Some(position) if position <= self.states[partition].position => return Ok(()),
+            Some(position) => self.states[partition].position = position,
+            None => {}
+        }
+        self.batch.rows += 1;
+        self.batch.bytes += key.len() + operation.args.size_bytes();
+        self.batch.partitions.entry(partition).or_default().push((key, operation));
+        Ok(())
+    }
+
+    /// Makes sure that a transaction of up to `BATCH_ROWS` and `BATCH_BYTES` fits into the batch.
+    pub(super) fn reserve(&mut self) -> Result<()> {
+        if self.batch.rows >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// Returns once Corewheel has committed the batch.
+    pub(super) fn flush(&mut self) -> Result<()> {
+        let batch = std::mem::take(&mut self.batch).partitions;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let (stamp, state_keys) = (self.lock.next_stamp(), self.cluster.partition_keys.clone());
+        let new_value = |State { position, digest, .. }: &State| format!("{stamp} {} {} {digest}", position.lsn, position.step);
+        let request = |partitions: &[usize]| {
+            let (mut script, mut keys, mut args) = (SCRIPT_ALLOW_OOM, Args::default(), Args::of(&[&partitions.len().to_string()]));
+            for &partition in partitions {
+                keys.push(&state_keys[partition]);
+                args.push(&self.states[partition].stored);
+                args.push(new_value(&self.states[partition]));
+            }
+            for (index, partition) in (1..).zip(partitions) {
+                for (key, operation) in &batch[partition] {
+                    keys.push(key);
+                    args.push(index.to_string());
+                    args.push(operation.name);
+                    args.push(operation.args.count().to_string());
+                    args.append(&operation.args);
+                    if operation.name != Operation::DELETE {
+                        script = SCRIPT;
+                    }
+                }
+            }
+            let mut request = Args::of(&["EVAL", script, &keys.count().to_string()]);
+            request.append(&keys);
+            request.append(&args);
+            request
+        };
+        self.cluster.retry(|cluster| self.lock.check().and_then(|()| cluster.scatter(batch.keys().copied(), request)))?;
+        batch.into_keys().for_each(|partition| self.states[partition].stored = new_value(&self.states[partition]));
+        Ok(())
+    }
+
+    /// Reads a field as of the operations pushed so far.
+    pub(super) fn read_field(&mut self, key: &str, column: &Column) -> Result<Field<'static>> {
+        self.flush()?;
+        let partition = partition::of_key(key.as_bytes());
+        let requests = [self.format.read(key, column), Args::of(&["GET", &self.cluster.partition_keys[partition]])];
+        let (field, state) = self.cluster.retry(|cluster| {
+            let connection = cluster.owner(partition)?;
+            connection.send(&requests.each_ref().map(Args::request).concat())?;
+            Ok((connection.receive()?, connection.receive()?))
+        })?;
+        if state.text() != self.states[partition].stored {
+            return Err(state_changed());
+        }
+        self.format.parse(&field).ok_or_else(|| Error::Stale(format!("the mirrored row {key:?} is missing")))
+    }
+
+    /// Fails if rows can be evicted or expire. Some may already be gone, so that also invalidates the copy.
+    pub(super) fn check_settings(&mut self) -> Result<()> {
+        let Some(problem) = self.cluster.retry(settings_problem)? else { return Ok(()) };
+        let invalidate = Args::of(&["UNLINK", &self.cluster.partition_keys[0]]);
+        self.cluster.retry(|cluster| cluster.owner(0)?.call(&invalidate))?;
+        Err(Error::Fatal(problem))
+    }
+
+    fn read_states(&mut self) -> Result<Vec<State>> {
+        let keys = self.cluster.partition_keys.clone();
+        let request = |partitions: &[usize]| {
+            let mut request = Args::of(&["MGET"]);
+            partitions.iter().for_each(|partition| request.push(&keys[*partition]));
+            request
+        };
+        let mut states = vec![State::default(); partition::COUNT];
+        for (partitions, values) in self.cluster.retry(|cluster| cluster.scatter(0..partition::COUNT, request))? {
+            partitions.into_iter().zip(values.items()).for_each(|(partition, value)| states[partition] = State::parse(value.text()));
+        }
+        Ok(states)
+    }
+
+    fn write_states(&mut self) -> Result<()> {
+        assert!(self.batch.partitions.is_empty(), "the batch was flushed");
+        self.batch.partitions.extend((0..partition::COUNT).map(|partition| (partition, Vec::new())));
+        self.flush()
+    }
+}
+
+fn state_changed() -> Error {
+    Error::Fenced("another connector has taken over, or Corewheel has lost data".into())
+}
+
+fn settings_problem(cluster: &mut Cluster) -> Result<Option<String>> {
+    let namespace = cluster.config.namespace.clone();
+    for partitions in cluster.by_group(0..partition::COUNT) {
+        let leader = cluster.owner(partitions[0])?;
+        let info = leader.call(&Args::of(&["NAMESPACE", "INFO", &namespace]))?;
+        let option = |name| info.items().chunks_exact(2).find(|pair| pair[0].text() == name).map_or("", |pair| pair[1].text());
+        let keeps_keys = match option("eviction") {
+            "default" => leader.call(&Args::of(&["INFO", "memory"]))?.text().lines().any(|line| line == "maxmemory_policy:noeviction"),
+            policy => policy == "noeviction",
+        };
+        if !keeps_keys {
+            return Ok(Some(format!("a mirror requires noeviction; run: NAMESPACE CONFIG {namespace} eviction noeviction")));
+        }
+        if option("default-ttl") != "0" || !option("retention").is_empty() {
+            return Ok(Some(format!("mirrored rows must not expire, but namespace {namespace} has default-ttl or retention")));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,103 @@
+//! Client TLS configuration, with the three levels of verification in PostgreSQL's `sslmode`.
+
+use crate::error::{Error, Result};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+#[derive(clap::Args, Default, PartialEq)]
+pub(crate) struct TlsFiles {
+    /// Trusted CA certificates (PEM) [default: the system trust store]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cacert: Option<PathBuf>,
+    /// Client certificate chain (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+    /// Private key of the client certificate (PEM) [default: the --cert file]
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub(crate) key: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Verify {
+    Nothing,
+    Chain,
+    ChainAndName,
+}
+
+impl TlsFiles {
+    pub(crate) fn load(&self, verify: Verify) -> Result<Arc<ClientConfig>> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &self.cacert {
+            Some(path) => load_chain(path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        if roots.is_empty() && verify != Verify::Nothing {
+            return Err(Error::Usage("no usable CA certificate found".into()));
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = Arc::new(Verifier { verify, roots, algorithms: provider.signature_verification_algorithms });
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("ring supports them");
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let Some(cert) = &self.cert else { return Ok(Arc::new(builder.with_no_client_auth())) };
+        let key_path = self.key.as_ref().unwrap_or(cert);
+        let key = PrivateKeyDer::from_pem_file(key_path).map_err(|error| invalid(key_path, error))?;
+        builder.with_client_auth_cert(load_chain(cert)?, key).map(Arc::new).map_err(|error| invalid(cert, error))
+    }
+}
+
+fn load_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|error| invalid(path, error))
+}
+
+fn invalid(path: &Path, error: impl Display) -> Error {
+    Error::Usage(format!("{}: {error}", path.display()))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    verify: Verify,
+    roots: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+type Verdict<T = HandshakeSignatureValid> = std::result::Result<T, rustls::Error>;
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Verdict<ServerCertVerified> {
+        let certificate = ParsedCertificate::try_from(certificate)?;
+        if self.verify != Verify::Nothing {
+            verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, self.algorithms.all)?;
+        }
+        if self.verify == Verify::ChainAndName {
+            verify_server_name(&certificate, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, message: &[u8], certificate: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Verdict {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(&self, message: &[u8], certificate: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Verdict {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
