@@ -7,14 +7,14 @@ use crate::postgres::connection::Connection;
 use crate::postgres::pgoutput::Datum;
 use postgres_protocol::escape::escape_identifier;
 
-/// The table, then its partitions.
+/// The table, then its partitions. Polymorphic functions are qualified, because another user's overload could take precedence.
 const RELATIONS: &str = "
     WITH RECURSIVE tree(oid, depth) AS (
         SELECT to_regclass($1)::oid, 0
         UNION ALL
         SELECT inhrelid, depth + 1 FROM tree JOIN pg_inherits ON inhparent = tree.oid
         WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
-    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname), relkind, relfilenode, CASE
+    SELECT c.oid, pg_catalog.format('%s.%I', relnamespace::regnamespace, relname), relkind, relfilenode, CASE
         WHEN relkind NOT IN ('r', 'p') OR relpersistence <> 'p' THEN 'it is not a logged table'
         WHEN indrelid IS NULL THEN 'it has no primary key'
         WHEN NOT indimmediate THEN 'its primary key is deferrable'
@@ -25,7 +25,7 @@ const RELATIONS: &str = "
 
 /// The last column is only for the table's version: a column can be replaced by one of the same name, and an enum's labels renamed.
 const COLUMNS: &str = "
-    SELECT attname, atttypid, format_type(atttypid, -1), typoutput, array_position(conkey, attnum), attgenerated,
+    SELECT attname, atttypid, format_type(atttypid, -1), typoutput, pg_catalog.array_position(conkey, attnum), attgenerated,
         (attnum, ARRAY(SELECT enumlabel FROM pg_enum e WHERE enumtypid IN (t.oid, typelem, typbasetype) ORDER BY e.oid))
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
