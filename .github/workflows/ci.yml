@@ -43,7 +43,7 @@ jobs:
           - name: redis
             sections: release conformance abuse frameworks redis_tcl redis_py
           - name: services
-            sections: release etcd rstmdb search sdk
+            sections: release etcd rstmdb search sdk connect
           - name: sql
             sections: release sql console soak packages
           - name: coverage

@@ -120,3 +120,9 @@ build_sql() {
     [ -n "${COREWHEEL_SQL:-}" ] || sql_cargo build --all-targets
     export COREWHEEL_SQL=${COREWHEEL_SQL:-$PWD/sql/target/debug/corewheel-sql}
 }
+
+# Sets COREWHEEL_CONNECT to a release build of the connectors, unless it already names a binary.
+build_connect() {
+    [ -n "${COREWHEEL_CONNECT:-}" ] || cargo build --release --locked --manifest-path connect/Cargo.toml
+    export COREWHEEL_CONNECT=${COREWHEEL_CONNECT:-$PWD/connect/target/release/corewheel-connect}
+}
