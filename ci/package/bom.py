@@ -58,9 +58,10 @@ def component(package, checksums):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--target", help="the platform of the program; this machine's if not said")
-    parser.add_argument("--sql", action="store_true", help="describe corewheel-sql")
+    for name in ("sql", "connect"):
+        parser.add_argument(f"--{name}", dest="workspace", action="store_const", const=name, help=f"describe corewheel-{name}")
     options = parser.parse_args()
-    root, program = (os.path.join(ROOT, "sql"), "corewheel-sql") if options.sql else (ROOT, PROGRAM)
+    root, program = (os.path.join(ROOT, options.workspace), f"corewheel-{options.workspace}") if options.workspace else (ROOT, PROGRAM)
     host = next(line.split()[1] for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines() if line.startswith("host:"))
     words = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", options.target or host]
     packages, needs = linked(json.loads(subprocess.check_output(words, cwd=root)), program)
@@ -74,7 +75,7 @@ def main():
             "bomFormat": "CycloneDX",
             "specVersion": "1.5",
             "version": 1,
-            "metadata": {"component": component(whole, checksums) | {"type": "application", "name": program if options.sql else "corewheel"}},
+            "metadata": {"component": component(whole, checksums) | {"type": "application", "name": program if options.workspace else "corewheel"}},
             "components": [component(package, checksums) for package in parts],
             "dependencies": [
                 {"ref": reference(packages[name]), "dependsOn": sorted(reference(packages[dep]) for dep in needs[name])}

@@ -5,6 +5,7 @@ WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel
 RUN cargo build --release --locked --manifest-path sql/Cargo.toml
+RUN cargo build --release --locked --manifest-path connect/Cargo.toml
 
 FROM debian:trixie-slim
 # S3 backups and trace export need CA certificates.
@@ -13,6 +14,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && install --directory --owner 999 --group 999 --mode 750 /data
 COPY --from=build /src/target/dist/corewheel /usr/bin/corewheel
 COPY --from=build /src/sql/target/release/corewheel-sql /usr/bin/corewheel-sql
+COPY --from=build /src/connect/target/release/corewheel-connect /usr/bin/corewheel-connect
 USER 999:999
 VOLUME /data
 EXPOSE 6379 8379
