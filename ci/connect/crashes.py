@@ -106,23 +106,27 @@ def replica_set(source: Source) -> None:
 
 
 def moving_partitions(source: Source) -> None:
+    def leaders() -> list[Node]:
+        return [group.leader() for group in cluster.groups.values()]
+
     source.fill(ROWS // 2, 3200)
     with ShardedCluster(COREWHEEL, nodes=1) as cluster, Mirror(source, cluster.live()[0]) as mirror:
         mirror.wait_log()
-        cluster.add_group("g1")
+        cluster.add_group("g1", nodes=3)
         with load(source):
             cluster.rebalance()
-        inject(source, mirror, lambda: crash(RNG.choice(cluster.live())))
-        mirror.wait_equal(source, *cluster.live())
+        victims = [0, 1]
+        inject(source, mirror, lambda: crash(leaders()[victims.pop()]))
+        mirror.wait_equal(source, *leaders())
         assert mirror.copies() == 1
         source.sql("TRUNCATE t; INSERT INTO t SELECT generate_series(500, 1500)")
-        mirror.wait_equal(source, *cluster.live())
+        mirror.wait_equal(source, *leaders())
         # This moves the lock too.
         cluster.drain("main", wait=False)
         source.sql("TRUNCATE t")
         with load(source):
             cluster.wait_moved()
-        mirror.wait_equal(source, *cluster.live())
+        mirror.wait_equal(source, *leaders())
 
 
 print(f"SEED={SEED}")
