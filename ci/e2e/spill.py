@@ -233,6 +233,9 @@ class Spill(unittest.TestCase):
             (["--disk-limit", "1gb"], "needs --dir"),
             (["--dir", directory, "--disk-limit", "1mb"], "for each core"),
             (["--dir", directory, "--disk-limit", "much"], "disk-limit"),
+            (["--dir", directory, "--disk-limit", "1.5tb"], "such as 1500gb"),
+            (["--dir", directory, "--disk-limit", "100000000gb"], "ulimit -n"),
+            (["--dir", directory, "--disk-limit", "100000000gb"], "exceeds the size of the file system"),
             (["--dir", directory, "--disk-spill-all", "yes"], "needs --disk-limit"),
         ]:
             self.assertIn(error, self.tool("server", "--port", 0, *flags).stderr)

@@ -5,7 +5,7 @@
 
 use base::slot_map::CoreId;
 use config::settings::Settings;
-use config::settings::extended::HISTORY_PERCENT_MAX;
+use config::settings::extended::{DISK_LIMIT, HISTORY_PERCENT_MAX};
 use netio::MonotonicNs;
 use shards::stores::Allowance;
 use shards::{Db, Shard};
@@ -169,7 +169,8 @@ impl State {
         }
         *next = MonotonicNs(now.0 + WARNING_INTERVAL_NS);
         let Some(namespace) = scope.map(|db| settings.namespaces.title(db)) else {
-            return tracing::warn!("maxmemory is reached and no key can be evicted; writes that need memory fail with OOM");
+            let disk = if DISK_LIMIT.get::<u64>(settings) > 0 { " or moved to disk (see disk-limit and INFO spill)" } else { "" };
+            return tracing::warn!("maxmemory is reached and no key can be evicted{disk}; writes that need memory fail with OOM");
         };
         match warning {
             Warning::Full => tracing::warn!(namespace, "max-memory is reached and no key can be evicted; writes that need memory fail"),

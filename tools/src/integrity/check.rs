@@ -164,7 +164,7 @@ impl Examined<'_> {
             }
             (Verdict::Damaged, true) => writeln!(out, "damaged: the server can start; review the problems above, then take a snapshot"),
             (Verdict::Damaged, false) if self.cold_fault().is_some() => {
-                writeln!(out, "damaged: the server stops when it reads this data. Copy {root} first")
+                writeln!(out, "damaged: the server stops when it reads this data. Copy {root} first, then try `corewheel repair`")
             }
             (Verdict::Damaged, false) => {
                 writeln!(out, "damaged: the server cannot start. Copy {root} first, then see `corewheel repair --help`")

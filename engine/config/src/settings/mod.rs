@@ -544,7 +544,10 @@ impl Settings {
         let inert = self.inert.iter_mut().take(INERT.len()).find(|(known, _)| *known == name);
         let result = match (name, inert) {
             ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
-            ("disk-limit", _) => table::DISK_BYTES.check(value).and_then(|value| extended::DISK_LIMIT.store(self, &value)),
+            ("disk-limit", _) => table::DISK_BYTES
+                .check(value)
+                .map_err(|why| format!("{why}: a whole number of kb, mb or gb, such as 1500gb"))
+                .and_then(|value| extended::DISK_LIMIT.store(self, &value)),
             ("disk-spill-all", _) => Kind::Switch.check(value).and_then(|value| extended::DISK_SPILL_ALL.store(self, &value)),
             ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
             ("http-max-connections", _) => {

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Ends the description of damage to cold data that only a dry run finds.
-pub const COLD_DAMAGE_ADVICE: &str = "run `corewheel repair`, restore a backup, or delete these keys and run BGREWRITEAOF";
+pub const COLD_DAMAGE_ADVICE: &str = "restore a backup, or delete these keys and run BGREWRITEAOF";
 /// Ends the description of a damaged spill segment whose snapshot has unlogged data.
 pub(crate) const UNLOGGED_ADVICE: &str = "the WAL lacks this snapshot's data, so restore the file, or remove its folder to accept the loss";
 

@@ -352,6 +352,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
 /// Starts the workers on the selected I/O backend.
 pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     let ServerConfig { mut settings, io, may_lack_ports, .. } = config;
+    check_spill_resources(&settings).map_err(|why| ServerError::Open(CoreId(0), why))?;
     fit_descriptors(&mut settings);
     if may_lack_ports {
         fit_ports(&mut settings);
@@ -395,12 +396,32 @@ fn fit_ports(settings: &mut Settings) {
     }
 }
 
-/// Raises the open file limit to fit `maxclients`, or lowers `maxclients` to fit the limit.
-fn fit_descriptors(settings: &mut Settings) {
+/// Fails if the spill files would leave no descriptors for clients, and warns if they cannot fit in their file system.
+fn check_spill_resources(settings: &Settings) -> Result<(), String> {
+    const CLIENTS_MIN: u64 = 32;
+    let (limit_bytes, needed): (u64, _) = (DISK_LIMIT.get(settings), own_descriptors(settings) + CLIENTS_MIN);
+    let Some(dir) = settings.dir.as_ref().filter(|_| limit_bytes > 0) else { return Ok(()) };
+    let space = std::path::absolute(dir).ok().and_then(|dir| dir.ancestors().find_map(|dir| netio::disk_space(dir).ok()));
+    if space.is_some_and(|space| space.total_bytes < limit_bytes) {
+        tracing::warn!("disk-limit exceeds the size of the file system of {}; maxmemory-policy applies when that is full", dir.display());
+    }
+    match netio::placement::raise_descriptor_limit(needed) {
+        Ok(limit) if limit < needed => Err(format!("this disk-limit needs {needed} open files, but `ulimit -n` allows {limit}")),
+        _ => Ok(()),
+    }
+}
+
+/// The descriptors that the server needs apart from those of its clients.
+fn own_descriptors(settings: &Settings) -> u64 {
     /// Descriptors per core for listeners, io_uring rings and eventfds.
     const RESERVED_PER_CORE: u64 = 32;
     let spill_files = SpillSpace::new(DISK_LIMIT.get(settings), settings.cpus.len() as u16).segments_max();
-    let own = RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files;
+    RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1) + spill_files
+}
+
+/// Raises the open file limit to fit `maxclients`, or lowers `maxclients` to fit the limit.
+fn fit_descriptors(settings: &mut Settings) {
+    let own = own_descriptors(settings);
     let wanted = u64::from(settings.clients_max) + own;
     match netio::placement::raise_descriptor_limit(wanted) {
         Ok(limit) if limit < wanted => {
