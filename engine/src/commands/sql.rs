@@ -6,6 +6,7 @@ use crate::net::connection::Modes;
 use auth::audit::cut;
 use auth::{User, is_jwt, read_token};
 use base::request::Request;
+use config::durability::Level;
 use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{errors, find};
@@ -14,6 +15,8 @@ use shards::{Db, Slot};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
 /// - `LEVEL` returns the feature level.
+/// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there are snapshots but no WAL.
+/// - `LOCATE store` returns the name of this group, and the core that owns the store.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL.
 /// - `SCRAM user` returns the SCRAM verifier that the user was given last, or null.
@@ -32,6 +35,14 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
         }
         (b"LEVEL", 3) => reply.integer(ctx.shared().feature_level().0.into()),
+        (b"SNAPSHOTSONLY", 3) => {
+            reply.integer((ctx.settings().dir.is_some() && ctx.settings().ladder().level(Db(0)) == Level::None).into())
+        }
+        (b"LOCATE", 4) => {
+            reply.array(2);
+            reply.bulk(ctx.settings().group_name().as_bytes());
+            reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
+        }
         (b"LOGIN", 3) => {
             let Some(user) = conn.user.clone().filter(|_| conn.authenticated) else {
                 return reply.error("NOAUTH Authentication required.");

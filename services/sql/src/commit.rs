@@ -2,10 +2,12 @@
 //! applied in slices while it [holds](crate::holds) its ranges.
 
 use crate::holds::{self, ACTIVE_MAX, Hold};
-use crate::layout::{CATALOG, DROPPED, SCRATCH, SEQUENCES, STAGED, pack, take_packed, unpack};
+use crate::layout::{CATALOG, DROPPED, SCRATCH, SEQUENCES, STAGED, TransactionId, pack, take_packed, unpack};
 use crate::maintenance::Task;
 use crate::request::{Request, timeout_ms};
 use crate::state::{release_locks, state};
+use crate::timeline::Timestamp;
+use crate::{home, pending, two_phase};
 use store::limits::{Allocation, KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
 use store::spill::Prefetch;
 use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Revision, Value, Wake};
@@ -13,7 +15,7 @@ use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Revision, Valu
 const OPERATIONS_MAX: usize = 8192;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation<'a> {
+pub(crate) enum Operation<'a> {
     Put(&'a [u8], &'a [u8]),
     Delete(&'a [u8]),
     DropRange(&'a [u8], &'a [u8]),
@@ -27,6 +29,8 @@ enum Operation<'a> {
     Move(&'a [u8], &'a [u8]),
     /// The commit has no moves beside those that it lists.
     Tracked,
+    /// The lowest timestamp that the commit may get.
+    At(Timestamp),
 }
 
 impl Operation<'_> {
@@ -39,45 +43,83 @@ impl Operation<'_> {
             Operation::Put(key, _) | Operation::Delete(key) => hold.contains(key),
             Operation::DropRange(start, end) | Operation::Hold(start, end) => hold.overlaps(start, end),
             Operation::ChangeCatalog => hold.contains(CATALOG),
-            Operation::DropSequence(_) | Operation::Read(..) | Operation::Move(..) | Operation::Tracked => false,
+            Operation::DropSequence(_) | Operation::Read(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_) => false,
         }
     }
 }
 
 /// Returns 0 once committed. If there were too many changes to validate in one call, returns the revision up to which the reads
 /// are valid, and the client repeats the request with that snapshot.
+///
+/// In a distributed database, any store but the home needs `AT`, with a timestamp that was issued after the transaction registered.
 pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse_write(ctx, args)?;
     let timeout_ms = timeout_ms(args)?;
     request.register(ctx, args)?;
     let (staged, operations) = (args.unsigned("staged")?, parse(args, FeatureLevel::LATEST)?);
+    let issued = operations.iter().find_map(|operation| if let Operation::At(timestamp) = operation { Some(*timestamp) } else { None });
+    if issued.is_some() || state(ctx).clock.is_some() {
+        return commit_with_timestamp(ctx, request, issued, staged, &operations);
+    }
     let hold = if staged > 0 { Some(new_hold(ctx, &request, &operations)?) } else { None };
     let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || request.active.len() >= ACTIVE_MAX);
     let is_in_the_way = |other: &&Hold| needs_all || other.id == request.id || operations.iter().any(|op| op.conflicts_with(other));
     if let Some(other) = request.active.iter().find(is_in_the_way) {
         return wait_until_applied(ctx, other, timeout_ms);
     }
-    if let Some(validated) = validate(ctx, &operations, request.snapshot)? {
+    if let Some(validated) = validate(ctx, &request, &operations)? {
         return request.reply(ctx, validated);
     }
     if let Some(hold) = hold {
-        if ctx.rows(&KeyRange::prefix(&request.id.after(STAGED))).len() as u64 != staged {
-            return Err(Error::new("ABORTED", "part of the transaction was discarded"));
-        }
+        check_staged(ctx, request.id, staged, None)?;
         ctx.put_row(&hold.marker(), &hold.encode())?;
         Task::Apply.schedule(ctx)?;
     } else {
         record_moves(ctx, &operations);
     }
-    apply(ctx, &operations)?;
+    apply(ctx, &operations, b"")?;
     release_locks(ctx, request.id, 0);
     request.awaits_wal = true;
     request.reply(ctx, 0)
 }
 
+fn commit_with_timestamp(
+    ctx: &mut Context<'_>,
+    mut request: Request,
+    issued: Option<Timestamp>,
+    staged: u64,
+    operations: &[Operation<'_>],
+) -> Result<Value> {
+    ctx.feature_level().require(FeatureLevel::V4, "a distributed database")?;
+    state(ctx).check_pending_limit()?;
+    check_staged(ctx, request.id, staged, Some(operations))?;
+    if let Some(validated) = validate(ctx, &request, operations)? {
+        return request.reply(ctx, validated);
+    }
+    let issued = issued.map_or_else(|| home::issue(ctx), Ok)?;
+    let timestamp = state(ctx).timeline.unread(issued);
+    pending::commit(ctx, request.id, timestamp, operations)?;
+    request.awaits_wal = true;
+    request.reply(ctx, 0)
+}
+
+/// Fails unless all parts are there. If the other operations are given, they must hold the ranges of those parts.
+pub(crate) fn check_staged(ctx: &Context<'_>, id: TransactionId, staged: u64, operations: Option<&[Operation<'_>]>) -> Result<()> {
+    if staged > 0 && ctx.rows(&id.parts()).len() as u64 != staged {
+        Err(Error::new("ABORTED", "part of the transaction was discarded"))
+    } else if staged > 0 && operations.is_some_and(|all| !all.iter().any(|operation| matches!(operation, Operation::Hold(..)))) {
+        Err(Error::new("ABORTED", "the database became distributed"))
+    } else {
+        Ok(())
+    }
+}
+
 /// Declares the keys that a small commit writes.
 pub(crate) fn prefetch(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
-    crate::prefetch::skip(args, 2)?;
+    crate::prefetch::skip(args, 2).and_then(|()| prefetch_writes(args, prefetch))
+}
+
+pub(crate) fn prefetch_writes(args: &mut Args<'_>, prefetch: &mut Prefetch<'_>) -> Result<()> {
     for operation in parse(args, FeatureLevel::LATEST)? {
         if let Operation::Put(key, _) | Operation::Delete(key) = operation {
             prefetch.key(key);
@@ -99,7 +141,7 @@ fn new_hold(ctx: &Context<'_>, request: &Request, operations: &[Operation<'_>]) 
 }
 
 /// Runs before the writes, while the old keys exist.
-fn record_moves(ctx: &mut Context<'_>, operations: &[Operation<'_>]) {
+pub(crate) fn record_moves(ctx: &mut Context<'_>, operations: &[Operation<'_>]) {
     let revision = ctx.next_revision();
     for operation in operations {
         if let Operation::Move(from, to) = operation
@@ -120,9 +162,9 @@ pub(crate) fn stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
     // Nothing may fail once the transaction is committed, on whichever node applies it.
     if parse(&mut { *args }, ctx.feature_level())?
         .iter()
-        .any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked))
+        .any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_)))
     {
-        return Err(Error::syntax("HOLD, MOVE and TRACKED cannot be staged"));
+        return Err(Error::syntax("AT, HOLD, MOVE and TRACKED cannot be staged"));
     }
     let mut packed = Vec::new();
     while !args.is_empty() {
@@ -142,7 +184,7 @@ pub(crate) fn forced_stage_allocation(args: &mut Args<'_>) -> Result<Allocation>
 }
 
 /// A transaction that drops a table may also insert rows, and must not fill the server that way. Its operations follow `skip` arguments.
-fn forced_allocation(args: &mut Args<'_>, skip: usize) -> Result<Allocation> {
+pub(crate) fn forced_allocation(args: &mut Args<'_>, skip: usize) -> Result<Allocation> {
     (0..skip).try_for_each(|_| args.bytes("argument").map(drop))?;
     Ok(if parse(args, FeatureLevel::LATEST)?.iter().any(|operation| matches!(operation, Operation::Put(..))) {
         Allocation::Reserve
@@ -156,6 +198,9 @@ pub(crate) fn sync(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     let timeout_ms = timeout_ms(args)?;
     if let Some(own) = request.active.iter().find(|hold| hold.id == request.id) {
         return wait_until_applied(ctx, own, timeout_ms);
+    } else if state(ctx).phase_of(request.id).is_some() {
+        ctx.wait(timeout_ms, Wake::AnyChange);
+        return if ctx.can_wait() { Ok(Value::Null) } else { Err(request.blocked_by(ctx, request.id)) };
     }
     request.awaits_wal = true;
     request.reply(ctx, Value::Null)
@@ -168,18 +213,13 @@ pub(crate) fn wait_until_applied(ctx: &mut Context<'_>, hold: &Hold, timeout_ms:
 
 /// Applies a part of the large commit that has the fewest left. The last part makes the commit visible.
 pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
-    let parts = |hold: &Hold| KeyRange::prefix(&hold.id.after(STAGED));
-    let Some(hold) = holds::active(ctx).into_iter().min_by_key(|hold| ctx.rows(&parts(hold)).len()) else { return Ok(()) };
+    let shortest = holds::active(ctx).into_iter().min_by_key(|hold| ctx.rows(&hold.id.parts()).len());
+    let Some(hold) = shortest else { return pending::apply_staged(ctx) };
     let revision = ctx.next_revision();
-    let next = ctx.rows(&parts(&hold)).next().map(|(key, value)| (key.to_vec(), value.to_vec()));
-    if let Some((key, packed)) = next {
-        apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()), FeatureLevel::LATEST)?)?;
-        ctx.delete_row(&key);
-    }
-    if ctx.rows(&parts(&hold)).next().is_none() {
+    if !take_part(ctx, hold.id, |ctx, operations| apply(ctx, operations, b""))? {
         // Only a new revision tells the snapshots with the commit from those without it.
         if ctx.revision() < revision {
-            apply(ctx, &[Operation::Put(SCRATCH, b""), Operation::Delete(SCRATCH)])?;
+            apply(ctx, &[Operation::Put(SCRATCH, b""), Operation::Delete(SCRATCH)], b"")?;
         }
         ctx.delete_row(&hold.marker());
         release_locks(ctx, hold.id, 0);
@@ -188,8 +228,22 @@ pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
     Task::Apply.schedule(ctx)
 }
 
+/// Removes a transaction's next staged part and passes it to `apply`. Returns whether more are left.
+pub(crate) fn take_part(
+    ctx: &mut Context<'_>,
+    id: TransactionId,
+    apply: impl FnOnce(&mut Context<'_>, &[Operation<'_>]) -> Result<()>,
+) -> Result<bool> {
+    let next = ctx.rows(&id.parts()).next().map(|(key, value)| (key.to_vec(), value.to_vec()));
+    if let Some((key, packed)) = next {
+        apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()), FeatureLevel::LATEST)?)?;
+        ctx.delete_row(&key);
+    }
+    Ok(ctx.rows(&id.parts()).len() > 0)
+}
+
 /// `level` matters only for operations that are stored as they were sent.
-fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<Operation<'a>>> {
+pub(crate) fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<Operation<'a>>> {
     let sized = |args: &mut Args<'a>, what, max: usize| {
         let bytes = args.bytes(what)?;
         if bytes.len() <= max { Ok(bytes) } else { Err(Error::too_large(format!("the {what} exceeds {max} bytes"))) }
@@ -212,6 +266,7 @@ fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<Operation<'
             b"HOLD" => Operation::Hold(sized(args, "start", 64)?, sized(args, "end", 64)?),
             b"MOVE" => Operation::Move(key(args)?, key(args)?),
             b"TRACKED" => Operation::Tracked,
+            b"AT" => Operation::At(two_phase::timestamp(args)?),
             _ => return Err(Error::syntax("unknown operation")),
         };
         operations.push(operation);
@@ -235,13 +290,18 @@ fn parse_puts<'a>(mut packed: &'a [u8], operations: &mut Vec<Operation<'a>>) -> 
 }
 
 /// Checks the read set against later changes. Returns the last revision checked if it stopped early.
-fn validate(ctx: &mut Context<'_>, operations: &[Operation<'_>], snapshot: Revision) -> Result<Option<Revision>> {
+pub(crate) fn validate(ctx: &mut Context<'_>, request: &Request, operations: &[Operation<'_>]) -> Result<Option<Revision>> {
     let reads: Vec<_> =
         operations.iter().filter_map(|op| if let Operation::Read(start, end) = op { Some((*start, *end)) } else { None }).collect();
     if reads.is_empty() {
         return Ok(None);
     }
     let conflict = || Err(Error::new("CONFLICT", "a concurrent transaction changed data that this one read"));
+    let visible = state(ctx).timeline.visible(request.snapshot, request.latest)?;
+    let (snapshot, mut others) = (visible.base, state(ctx).pending.iter().filter(|(id, _)| **id != request.id));
+    if others.any(|(_, pending)| reads.iter().any(|(start, end)| pending.overlaps(start, Some(end)))) {
+        return conflict();
+    }
     // The snapshot did not see such a commit, although some of its changes have earlier revisions.
     if state(ctx).finished.partial_at(snapshot).any(|hold| reads.iter().any(|(start, end)| hold.overlaps(start, end))) {
         return conflict();
@@ -251,7 +311,8 @@ fn validate(ctx: &mut Context<'_>, operations: &[Operation<'_>], snapshot: Revis
         if examined >= SCAN_KEYS_MAX && change.revision > previous {
             return Ok(Some(previous));
         }
-        if reads.get(reads.partition_point(|(_, end)| *end <= change.key)).is_some_and(|(start, _)| *start <= change.key) {
+        let was_read = reads.get(reads.partition_point(|(_, end)| *end <= change.key)).is_some_and(|(start, _)| *start <= change.key);
+        if was_read && !visible.is_late(change.revision) {
             return conflict();
         }
         previous = change.revision;
@@ -259,7 +320,7 @@ fn validate(ctx: &mut Context<'_>, operations: &[Operation<'_>], snapshot: Revis
     Ok(None)
 }
 
-fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>]) -> Result<()> {
+pub(crate) fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>], catalog_version: &[u8]) -> Result<()> {
     for run in operations.chunk_by(|a, b| a.as_put().and(b.as_put()).is_some()) {
         match run[0] {
             Operation::Put(..) => ctx.put_all(run.iter().filter_map(Operation::as_put))?,
@@ -271,8 +332,8 @@ fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>]) -> Result<()> {
                 Task::Delete.schedule(ctx)?;
             }
             Operation::DropSequence(id) => _ = ctx.delete_row(&[SEQUENCES, id].concat()),
-            Operation::ChangeCatalog => ctx.put(CATALOG, b"", 0)?,
-            Operation::Read(..) | Operation::Hold(..) | Operation::Move(..) | Operation::Tracked => {}
+            Operation::ChangeCatalog => ctx.put(CATALOG, catalog_version, 0)?,
+            Operation::Read(..) | Operation::Hold(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_) => {}
         }
     }
     Task::Compact.schedule(ctx)

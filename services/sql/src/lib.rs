@@ -1,16 +1,18 @@
-//! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on one store per database.
+//! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on each store of a database.
 //!
 //! Keys and values are opaque here. `corewheel-sql` encodes them and enforces privileges, so the commands are internal.
 //! See `docs/internals/sql.md`.
 
 mod commit;
 mod holds;
+mod home;
 mod layout;
 mod lock_runs;
 mod lock_table;
 mod locks;
 mod maintenance;
 mod moves;
+mod pending;
 mod prefetch;
 mod reads;
 mod request;
@@ -19,11 +21,13 @@ mod sequences;
 mod state;
 #[cfg(test)]
 mod tests;
+mod timeline;
+mod two_phase;
 
 use store::{Command, Scope, Service};
 
 /// The SQL storage service.
-pub const SERVICE: Service = Service::new("sql", COMMANDS).on_deadline(maintenance::run);
+pub const SERVICE: Service = Service::new("sql", COMMANDS).on_deadline(maintenance::run).on_resume(state::resume);
 
 /// The most keys in one read or lock request.
 const BATCH_KEYS_MAX: usize = 512;
@@ -49,6 +53,12 @@ const COMMANDS: &[Command] = &[
         "O(N) in the database's changes"
     ),
     command!(
+        Command::write("sql.clock", -8, home::clock).allow_oom(),
+        " [TRY] action [ceiling]",
+        "Reserves or issues the timestamps of a distributed database.",
+        "O(1)"
+    ),
+    command!(
         Command::write("sql.commit", -11, commit::commit).prefetch(commit::prefetch).blocking(),
         " BLOCK ms registered staged [operation...]",
         "Validates and commits a transaction.",
@@ -61,6 +71,12 @@ const COMMANDS: &[Command] = &[
         "O(log N)"
     ),
     command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
+    command!(
+        Command::write("sql.finish", 8, two_phase::finish).allow_oom(),
+        " timestamp",
+        "Applies or discards a prepared transaction.",
+        "O(log N) per operation"
+    ),
     command!(
         Command::write("sql.forcecommit", -11, commit::commit)
             .prefetch(commit::prefetch)
@@ -89,12 +105,26 @@ const COMMANDS: &[Command] = &[
         "Locks and reads keys.",
         "O(log N) per key"
     ),
+    command!(
+        Command::write("sql.prepare", -11, two_phase::prepare)
+            .prefetch(two_phase::prepare_prefetch)
+            .allocation(two_phase::prepare_allocation),
+        " force primary step argument...",
+        "Prepares a transaction, or decides to commit it.",
+        "O(N) in the operations"
+    ),
     command!(Command::read("sql.release", 8, locks::release), " savepoint", "Releases a transaction's locks.", "O(log N) per lock"),
     command!(
         Command::read("sql.renew", -8, locks::renew),
-        " oldest-snapshot [open...]",
+        " oldest-snapshot [TIMESTAMP oldest] [open...]",
         "Renews the lease on a client's locks and snapshots.",
         "O(N) in open transactions"
+    ),
+    command!(
+        Command::write("sql.resolve", 8, two_phase::resolve).allow_oom(),
+        " force",
+        "Returns the outcome of a two-phase commit.",
+        "O(log N)"
     ),
     command!(
         Command::read("sql.sample", -9, reads::sample),
@@ -120,5 +150,24 @@ const COMMANDS: &[Command] = &[
         "Stores part of a large transaction.",
         "O(N) in the operations"
     ),
+    command!(
+        Command::write("sql.stores", -9, home::stores).blocking().allow_oom(),
+        " BLOCK ms [store...]",
+        "Adds and lists the stores of a distributed database.",
+        "O(N) in the stores"
+    ),
+    command!(
+        Command::write("sql.sweep", -7, two_phase::sweep).allow_oom(),
+        " [(client transaction)...]",
+        "Deletes applied decisions, and lists unfinished two-phase commits.",
+        "O(N) in those commits"
+    ),
     command!(Command::read("sql.sync", 9, commit::sync).blocking(), " BLOCK ms", "Waits until commits are durable and visible.", "O(1)"),
+    command!(
+        Command::read("sql.validate", -9, two_phase::validate),
+        " [TRY] registered timestamp [operation...]",
+        "Checks the locks and reads of a prepared transaction.",
+        "O(N) in the store's changes"
+    ),
+    command!(Command::read("sql.waits", 7, locks::waits), "", "Lists who waits for whose locks.", "O(N) in the waiters"),
 ];

@@ -174,6 +174,14 @@ impl LockTable {
         Ok(())
     }
 
+    /// Each waiter with the holders in its way. One that only waits its turn has the first in its way in the queue.
+    pub(crate) fn waits(&self, now: u64) -> impl Iterator<Item = (TransactionId, TransactionId)> {
+        self.waiters.keys().filter_map(move |id| self.claim_of(*id, now)).flat_map(|claim| {
+            let queued = self.queued_before(claim).take(usize::from(!self.is_blocked(claim)));
+            self.blockers(claim).chain(queued).map(move |other| (claim.id, other))
+        })
+    }
+
     pub(crate) fn is_waiting(&self, id: TransactionId) -> bool {
         self.waiters.contains_key(&id)
     }
@@ -246,7 +254,7 @@ impl LockTable {
         grants.filter_map(|(group, mode)| Some((*self.owners.get(group)?, *mode)))
     }
 
-    fn blockers(&self, claim: Claim<'_>) -> impl Iterator<Item = TransactionId> {
+    pub(crate) fn blockers(&self, claim: Claim<'_>) -> impl Iterator<Item = TransactionId> {
         self.holders(claim.key).filter(move |(id, mode)| *id != claim.id && mode.conflicts_with(claim.mode)).map(|(id, _)| id)
     }
 

@@ -68,6 +68,16 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     if let Some(hold) = request.active.iter().find(|hold| !state(ctx).locks.contains(hold.id)) {
         return if request.is_try { Ok(decline(ctx)) } else { crate::commit::wait_until_applied(ctx, hold, timeout_ms) };
     }
+    if let Err(error) = request.take_snapshot(ctx).and_then(|()| check_pending(ctx, &request, &wanted)) {
+        return match error.code {
+            "PENDING" if request.is_try => Ok(decline(ctx)),
+            "PENDING" if ctx.can_wait() => {
+                ctx.wait(timeout_ms, Wake::AnyChange);
+                Ok(Value::Null)
+            }
+            _ => Err(error),
+        };
+    }
     // A request without a snapshot gets a new one in each run, but must follow the rows that it first found.
     let first_snapshot = state(ctx).locks.snapshot_before_wait(request.id).filter(|first| *first < request.snapshot);
     let (mut results, mut bytes, mut left_a_key) = (Vec::with_capacity(wanted.len()), 0, false);
@@ -122,10 +132,26 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     request.reply(ctx, results)
 }
 
+fn check_pending(ctx: &mut Context<'_>, request: &Request, wanted: &[(Mode, (Target, Conflict), &[u8])]) -> Result<()> {
+    // A commit that was prepared under an earlier leader stands for the locks that it had, which may be any.
+    let own = &*state(ctx);
+    let unlocked = own.pending.keys().copied().find(|id| !own.locks.contains(*id));
+    // A client may know that a holder has committed, so its locks must not make a request fail or skip a row.
+    let impatient = wanted.iter().filter(|(_, (_, conflict), _)| !matches!(conflict, Conflict::Wait) && !own.pending.is_empty());
+    let holders = impatient.flat_map(|&(mode, _, key)| own.locks.blockers(Claim { id: request.id, key, mode, now: 0 }));
+    let blocker = unlocked.into_iter().chain(holders).find(|id| own.pending.contains_key(id));
+    if let Some(id) = blocker {
+        return Err(request.blocked_by(ctx, id));
+    }
+    // The keys that a pending commit adds are locked, which is all that a run needs to know.
+    let keys = || wanted.iter().filter(|(_, (target, _), _)| *target != Target::Run);
+    request.check_pending(ctx, true, |pending| keys().any(|(.., key)| pending.overlaps(key, None)))
+}
+
 fn is_vacant(ctx: &Context<'_>, request: &mut Request, run: &Run) -> Result<bool> {
     let (range, mut is_vacant) = (KeyRange { start: run.first().to_vec(), end: Some([run.last(), &[0]].concat()) }, true);
     // The scan also visits the keys of all later revisions.
-    ctx.scan_at(&range, request.snapshot_of(run.first()), |_, _| {
+    ctx.scan_at(&range, request.base_of(run.first()), |_, _| {
         is_vacant = false;
         false
     })?;
@@ -134,7 +160,7 @@ fn is_vacant(ctx: &Context<'_>, request: &mut Request, run: &Run) -> Result<bool
 }
 
 fn read(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<Answer> {
-    let (since, latest) = (request.snapshot_of(key), request.latest_of(key));
+    let (since, latest) = (request.snapshot_of(ctx, key), request.latest_of(key));
     let entry = request.read(ctx, key, latest)?;
     let changed = match entry {
         Some(entry) => entry.mod_revision > since,
@@ -144,9 +170,11 @@ fn read(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<Answer> 
 }
 
 fn find_row(ctx: &mut Context<'_>, request: &mut Request, key: &[u8], first_snapshot: Option<Revision>) -> Result<Answer> {
-    let first =
-        first_snapshot.map(|first| holds::revision_of(request.active.iter().chain(state(ctx).finished.partial_at(first)), key, first));
-    let since = first.filter(|first| *first >= ctx.compacted()).unwrap_or_else(|| request.snapshot_of(key));
+    let first = first_snapshot.and_then(|first| state(ctx).timeline.visible(first, request.latest).ok()).map(|first| {
+        let base = holds::revision_of(request.active.iter().chain(state(ctx).finished.partial_at(first.base)), key, first.base);
+        first.late_change(ctx, key).unwrap_or(base)
+    });
+    let since = first.filter(|first| *first >= ctx.compacted()).unwrap_or_else(|| request.snapshot_of(ctx, key));
     let latest = request.latest_of(key);
     let newest = request.read(ctx, key, latest)?;
     if let Some(entry) = newest.filter(|entry| entry.mod_revision <= since) {
@@ -178,11 +206,24 @@ pub(crate) fn release(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
     request.reply(ctx, Value::Null)
 }
 
+/// Returns `[client, transaction, client, transaction]` for each waiter and a transaction that it waits for.
+pub(crate) fn waits(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let (request, now) = (Request::parse(ctx, args)?, ctx.now());
+    let edges = state(ctx).locks.waits(now).take(TRANSACTIONS_MAX);
+    let edges: Value = edges.map(|(waiter, other)| array![waiter.client, waiter.number, other.client, other.number]).collect();
+    request.reply(ctx, edges)
+}
+
 /// Also ends the client's unlisted transactions that are numbered below the request's, in case their release was lost.
 /// Returns whether released locks still occupy memory, which further calls free.
 pub(crate) fn renew(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (request, now) = (Request::parse(ctx, args)?, ctx.now());
-    let oldest_snapshot = Some(args.unsigned("oldest snapshot")?).filter(|revision| *revision != 0);
+    let mut oldest_snapshot = Some(args.unsigned("oldest snapshot")?).filter(|revision| *revision != 0);
+    if args.keyword("TIMESTAMP") {
+        // If the oldest has expired, the next may need all that is left.
+        let base = state(ctx).timeline.visible(args.unsigned("timestamp")?, request.latest).map_or(0, |visible| visible.base);
+        oldest_snapshot = Some(oldest_snapshot.map_or(base, |oldest| oldest.min(base)));
+    }
     let open = BTreeSet::from_iter(list(args, TRANSACTIONS_MAX, |args| args.unsigned("transaction"))?);
     state(ctx).renew(request.id.client, now)?.oldest_snapshot = oldest_snapshot;
     expire_leases(ctx);

@@ -1,8 +1,9 @@
 //! Background work, in slices. Deadlines drive it, so it continues after a restart or failover and stops on an idle database.
 
 use crate::layout::{DROPPED, STAGED, TransactionId};
+use crate::pending::Phase;
 use crate::request::Request;
-use crate::state::{expire_leases, state};
+use crate::state::{expire_leases, load, state};
 use crate::{REPLY_BYTES, commit, holds};
 use store::{Args, Context, KeyRange, Result, Value};
 
@@ -33,6 +34,7 @@ impl Task {
 }
 
 pub(crate) fn run(ctx: &mut Context<'_>, id: &[u8]) -> Result<()> {
+    load(ctx)?;
     if id == [Task::Apply as u8] {
         commit::apply_staged(ctx)
     } else if id == [Task::Delete as u8] {
@@ -45,7 +47,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, id: &[u8]) -> Result<()> {
 fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
     Task::Compact.schedule(ctx)?;
     // A large commit may still write to a range that it drops. `compact` restarts this task.
-    if !holds::active(ctx).is_empty() {
+    if !holds::active(ctx).is_empty() || state(ctx).pending.values().any(|pending| matches!(pending.phase, Phase::Applying(_))) {
         return Ok(());
     }
     if let Some(key) = abandoned_part(ctx) {
@@ -70,7 +72,9 @@ fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
 
 fn abandoned_part(ctx: &mut Context<'_>) -> Option<Vec<u8>> {
     let key = ctx.rows(&KeyRange::prefix(STAGED)).next()?.0.to_vec();
-    TransactionId::decode(&key[STAGED.len()..]).is_none_or(|id| !state(ctx).locks.contains(id)).then_some(key)
+    TransactionId::decode(&key[STAGED.len()..])
+        .is_none_or(|id| !state(ctx).locks.contains(id) && state(ctx).phase_of(id).is_none())
+        .then_some(key)
 }
 
 fn compact(ctx: &mut Context<'_>) -> Result<()> {
@@ -84,6 +88,7 @@ fn compact(ctx: &mut Context<'_>) -> Result<()> {
     let compacted = ctx.compacted();
     state(ctx).finished.forget_through(compacted);
     state(ctx).moves.forget_through(compacted);
+    state(ctx).timeline.forget_through(compacted);
     if [STAGED, DROPPED].iter().any(|prefix| ctx.rows(&KeyRange::prefix(prefix)).next().is_some()) {
         Task::Delete.schedule(ctx)?;
     }

@@ -1,14 +1,21 @@
 //! The arguments that every command starts with, and the reply that it ends with.
 
-use crate::BATCH_KEYS_MAX;
 use crate::holds::{self, Hold};
-use crate::layout::{CATALOG, FORMAT, TransactionId};
-use crate::state::{expire_leases, state};
+use crate::layout::{CATALOG, FORMAT, TransactionId, number};
+use crate::pending::{Pending, Phase};
+use crate::state::{expire_leases, load, state};
+use crate::timeline::{TIMESTAMP_MIN, Timestamp, Visible};
+use crate::{BATCH_KEYS_MAX, home};
 use store::{Args, Context, Entry, Error, KeyRange, Result, Revision, Store, Value, array};
 
 pub(crate) struct Request {
     pub(crate) id: TransactionId,
-    pub(crate) snapshot: Revision,
+    /// A revision or a timestamp.
+    pub(crate) snapshot: u64,
+    /// The client named no snapshot.
+    is_new: bool,
+    /// Until [`Request::take_snapshot`], a timestamp stands for the newest revision.
+    pub(crate) visible: Visible,
     /// The store's revision when the request arrived.
     pub(crate) latest: Revision,
     /// The large commits that are being applied.
@@ -27,8 +34,9 @@ impl Request {
     /// Reads `database client transaction epoch snapshot durable`. A zero epoch or snapshot means the current one.
     pub(crate) fn parse(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Request> {
         args.bytes("database")?;
-        let id = TransactionId { client: args.unsigned("client")?, number: args.unsigned("transaction")? };
+        let id = TransactionId::parse(args)?;
         let (epoch, snapshot, durable) = (args.unsigned("epoch")?, args.unsigned("snapshot")?, args.unsigned("durable")?);
+        load(ctx)?;
         if state(ctx).epoch == 0 && ctx.row(FORMAT).is_some() {
             // The low bits tell apart two leaders whose clocks show the same millisecond.
             state(ctx).epoch = (ctx.now() << 20) | ((id.client ^ id.number ^ ctx.digest()) & 0xf_ffff);
@@ -37,9 +45,10 @@ impl Request {
             return Err(Error::new("ABORTED", "the database restarted, moved or changed its leader"));
         }
         let (latest, active) = (ctx.revision(), holds::active(ctx));
-        let snapshot = if snapshot == 0 { latest } else { snapshot };
+        let (is_new, snapshot) = (snapshot == 0, if snapshot == 0 { latest } else { snapshot });
+        let visible = Visible::through(if snapshot < TIMESTAMP_MIN { snapshot } else { latest });
         let finished = state(ctx).finished.partial_at(snapshot).cloned().collect();
-        Ok(Request { id, snapshot, latest, active, finished, durable, awaits_wal: false, is_try: false })
+        Ok(Request { id, snapshot, is_new, visible, latest, active, finished, durable, awaits_wal: false, is_try: false })
     }
 
     /// Reads an optional `TRY`.
@@ -47,9 +56,45 @@ impl Request {
         Request { is_try: args.keyword("TRY"), ..self }
     }
 
+    /// Prepares to read. The home store of a distributed database makes a new snapshot a timestamp, which all its stores understand.
+    pub(crate) fn take_snapshot(&mut self, ctx: &mut Context<'_>) -> Result<()> {
+        if self.is_new && state(ctx).clock.is_some() {
+            self.snapshot = home::issue(ctx)?;
+        }
+        if self.snapshot >= TIMESTAMP_MIN {
+            self.visible = state(ctx).timeline.visible(self.snapshot, self.latest)?;
+            state(ctx).timeline.observe(self.snapshot);
+        }
+        self.check_pending(ctx, false, |pending| pending.overlaps(CATALOG, None))
+    }
+
+    /// Fails if a commit that `overlaps` the read must be finished first. `is_latest` if the read ignores the snapshot.
+    pub(crate) fn check_pending(&self, ctx: &mut Context<'_>, is_latest: bool, overlaps: impl Fn(&Pending) -> bool) -> Result<()> {
+        let through = match self.snapshot {
+            timestamp @ TIMESTAMP_MIN.. if !is_latest => timestamp,
+            _ if is_latest || self.is_new => Timestamp::MAX,
+            _ => return Ok(()),
+        };
+        let found = state(ctx).pending.iter().find(|(_, pending)| pending.after < through && overlaps(pending)).map(|(id, _)| *id);
+        found.map_or(Ok(()), |id| Err(self.blocked_by(ctx, id)))
+    }
+
+    /// `PENDING snapshot client transaction primary age`. The age is zero if the commit needs no resolution.
+    pub(crate) fn blocked_by(&self, ctx: &mut Context<'_>, id: TransactionId) -> Error {
+        ctx.skip_wal_wait();
+        let (now, pending) = (ctx.now(), &state(ctx).pending[&id]);
+        let age_ms = if matches!(pending.phase, Phase::Applying(_)) { 0 } else { now.abs_diff(pending.since_ms) };
+        Error::new("PENDING", format!("{} {} {} {} {age_ms}", self.snapshot, id.client, id.number, pending.primary))
+    }
+
+    /// The revision at which the snapshot reads the table of `key`, apart from [late](Visible::late) commits.
+    pub(crate) fn base_of(&self, key: &[u8]) -> Revision {
+        holds::revision_of(self.active.iter().chain(&self.finished), key, self.visible.base)
+    }
+
     /// The revision at which the snapshot reads `key`.
-    pub(crate) fn snapshot_of(&self, key: &[u8]) -> Revision {
-        holds::revision_of(self.active.iter().chain(&self.finished), key, self.snapshot)
+    pub(crate) fn snapshot_of(&self, store: &Store, key: &[u8]) -> Revision {
+        self.visible.late_change(store, key).unwrap_or_else(|| self.base_of(key))
     }
 
     /// The revision with the newest version of `key` that a whole transaction wrote.
@@ -64,7 +109,7 @@ impl Request {
         }
         let request = Request::parse(ctx, args)?;
         // An error after a write would discard the unlogged state, so the reply must not be the first to notice this.
-        ctx.check_revision(request.snapshot_of(CATALOG)).map(|()| request)
+        ctx.check_revision(request.base_of(CATALOG)).map(|()| request)
     }
 
     /// Reads `registered` and enters the transaction in the lock table. If it was entered before, it must still be there.
@@ -98,7 +143,8 @@ impl Request {
 
     /// Returns `[epoch, snapshot, durable revision or 0, catalog version, result]`.
     pub(crate) fn reply(mut self, ctx: &mut Context<'_>, result: impl Into<Value>) -> Result<Value> {
-        let catalog = self.read(ctx, CATALOG, self.snapshot_of(CATALOG))?.map_or(0, |entry| entry.mod_revision);
+        let catalog = self.read(ctx, CATALOG, self.snapshot_of(ctx, CATALOG))?;
+        let catalog = catalog.map_or(0, |entry| entry.mod_revision.max(number(entry.value)));
         if !self.awaits_wal {
             ctx.skip_wal_wait();
         } else if self.is_try {

@@ -10,7 +10,8 @@ type Position = (i64, bool);
 /// `GET` and `SET value is-called` return the previous position. `NEXT start increment min max cycle count` returns
 /// `[first value, count]`, or null if the sequence is exhausted.
 pub(crate) fn run(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let request = Request::parse_write(ctx, args)?;
+    let mut request = Request::parse_write(ctx, args)?;
+    request.take_snapshot(ctx)?;
     let key = [SEQUENCES, args.bytes("id")?].concat();
     let position =
         ctx.row(&key).and_then(<[u8]>::split_first_chunk).map(|(value, is_called)| (i64::from_be_bytes(*value), is_called == [1]));

@@ -1,15 +1,20 @@
 //! A database's unlogged state: locks, leases and pinned snapshots. A restart or failover loses it and starts a new epoch.
 
 use crate::holds::{self, Finished};
-use crate::layout::TransactionId;
+use crate::home::{self, Clock};
+use crate::layout::{HIGHEST, TransactionId, number};
 use crate::lock_table::LockTable;
 use crate::moves::Moves;
-use std::collections::{BTreeMap, VecDeque};
+use crate::pending::{self, Pending, Phase};
+use crate::timeline::Timeline;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use store::{Context, Error, Result, Revision};
 
 /// How long locks and snapshots outlive their client's last renewal.
 pub(crate) const LEASE_MS: u64 = 10_000;
 const CLIENTS_MAX: usize = 4096;
+/// Every read examines all pending commits.
+const PENDING_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(crate) struct State {
@@ -18,6 +23,13 @@ pub(crate) struct State {
     pub(crate) locks: LockTable,
     pub(crate) moves: Moves,
     pub(crate) finished: Finished,
+    pub(crate) timeline: Timeline,
+    pub(crate) pending: BTreeMap<TransactionId, Pending>,
+    /// The numbers and clients of the transactions that this store, as their primary, has reported as aborted.
+    pub(crate) aborted: BTreeSet<(u64, u64)>,
+    /// Only the home store of a distributed database has one.
+    pub(crate) clock: Option<Clock>,
+    is_loaded: bool,
     leases: BTreeMap<u64, Lease>,
     /// Recent times with the store's revision.
     samples: VecDeque<(u64, Revision)>,
@@ -33,7 +45,33 @@ pub(crate) fn state<'a>(ctx: &'a mut Context<'_>) -> &'a mut State {
     ctx.cache()
 }
 
+/// Restores the parts of a new state that follow from the store's rows.
+pub(crate) fn load(ctx: &mut Context<'_>) -> Result<()> {
+    if !state(ctx).is_loaded {
+        let (pending, timeline) = (pending::load(ctx)?, Timeline::starting_at(ctx.row(HIGHEST).map_or(0, number)));
+        *state(ctx) = State { pending, timeline, clock: home::is_home(ctx).then(Clock::default), is_loaded: true, ..State::default() };
+    }
+    Ok(())
+}
+
+/// Another leader may have served reads at timestamps that this state has not seen, without logging anything.
+pub(crate) fn resume(ctx: &mut Context<'_>) -> Result<()> {
+    if state(ctx).timeline.seen() > 0 {
+        *state(ctx) = State::default();
+    }
+    Ok(())
+}
+
 impl State {
+    pub(crate) fn phase_of(&self, id: TransactionId) -> Option<Phase> {
+        self.pending.get(&id).map(|pending| pending.phase)
+    }
+
+    pub(crate) fn check_pending_limit(&self) -> Result<()> {
+        let is_full = self.pending.len() >= PENDING_MAX;
+        if is_full { Err(Error::too_large(format!("a store has at most {PENDING_MAX} commits in progress"))) } else { Ok(()) }
+    }
+
     pub(crate) fn renew(&mut self, client: u64, now: u64) -> Result<&mut Lease> {
         if !self.leases.contains_key(&client) {
             if self.leases.len() >= CLIENTS_MAX {
@@ -70,9 +108,13 @@ pub(crate) fn expire_leases(ctx: &mut Context<'_>) {
     }
 }
 
-/// Releases the locks taken since a savepoint; zero ends the transaction. A commit that is being applied keeps its locks.
+/// Releases the locks taken since a savepoint; zero ends the transaction. A commit that is logged but not applied keeps its locks.
 pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint: u64) {
-    if holds::active(ctx).iter().all(|hold| hold.id != id) {
+    if state(ctx).phase_of(id) == Some(Phase::Marked) {
+        state(ctx).pending.remove(&id);
+        ctx.wake_waiters();
+    }
+    if state(ctx).phase_of(id).is_none() && holds::active(ctx).iter().all(|hold| hold.id != id) {
         state(ctx).locks.release(id, savepoint);
         wake_waiters(ctx);
     }

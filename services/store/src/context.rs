@@ -71,7 +71,15 @@ pub struct Context<'a> {
     pub(crate) wait: Option<Wait>,
     pub(crate) destroys: bool,
     pub(crate) wakes_waiters: bool,
-    pub(crate) skips_wal_wait: bool,
+    pub(crate) wal_wait: WalWait,
+}
+
+/// Whether a reply waits for the WAL. A handler's strongest request applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WalWait {
+    ByPolicy,
+    Skipped,
+    Required,
 }
 
 impl Deref for Context<'_> {
@@ -209,7 +217,13 @@ impl<'a> Context<'a> {
 
     /// Lets the reply leave before the WAL is durable. The handler must know that it acknowledges and reveals nothing that may be lost.
     pub fn skip_wal_wait(&mut self) {
-        self.skips_wal_wait = true;
+        self.wal_wait = self.wal_wait.max(WalWait::Skipped);
+    }
+
+    /// Makes the reply wait until the transaction is durable, at every durability level that has a WAL. The handler must write.
+    #[doc(hidden)]
+    pub fn require_wal_wait(&mut self) {
+        self.wal_wait = WalWait::Required;
     }
 
     /// In a rerun, a revision up to which no awaited key has changed since the previous run.

@@ -6,7 +6,7 @@ mod floor;
 pub(crate) mod memory;
 
 use crate::codec::put_numbers;
-use crate::context::{Cache, Renewals};
+use crate::context::{Cache, Renewals, WalWait};
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
 use crate::share::Limit;
 use crate::transaction::{self, Op, Transaction};
@@ -81,7 +81,7 @@ pub struct Stores {
     accounts: Accounts,
     version: u64,
     effects: Vec<(StoreId, Vec<u8>)>,
-    skips_wal_wait: bool,
+    wal_wait: WalWait,
     /// Tables of removed stores, which are freed in slices.
     garbage: Vec<Leaves>,
     level: SharedLevel,
@@ -100,7 +100,7 @@ impl Stores {
             accounts,
             version: 0,
             effects: Vec::new(),
-            skips_wal_wait: false,
+            wal_wait: WalWait::ByPolicy,
             garbage: Vec::new(),
             level: SharedLevel::default(),
             counter_floor: Arc::default(),
@@ -131,7 +131,7 @@ impl Stores {
         attempt: &Attempt,
     ) -> Result<Outcome> {
         self.effects.clear();
-        self.skips_wal_wait = false;
+        self.wal_wait = WalWait::ByPolicy;
         let handler = if attempt.is_cancelled { command.on_cancel.unwrap_or(|_, _| Ok(Value::Ok)) } else { command.handler };
         let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
         if command.scope == Scope::Each {
@@ -235,7 +235,13 @@ impl Stores {
 
     /// Whether the last command called [`Context::skip_wal_wait`].
     pub fn skips_wal_wait(&self) -> bool {
-        self.skips_wal_wait
+        self.wal_wait == WalWait::Skipped
+    }
+
+    /// Whether the last command called [`Context::require_wal_wait`].
+    #[doc(hidden)]
+    pub fn requires_wal_wait(&self) -> bool {
+        self.wal_wait == WalWait::Required
     }
 
     /// Applies one logged transaction. On error, nothing has changed.
@@ -418,10 +424,10 @@ impl Stores {
             wait: None,
             destroys: false,
             wakes_waiters: false,
-            skips_wal_wait: false,
+            wal_wait: WalWait::ByPolicy,
         };
         let result = body(&mut ctx);
-        self.skips_wal_wait = ctx.skips_wal_wait;
+        self.wal_wait = ctx.wal_wait;
         ctx.renewals.end_transaction(result.is_ok());
         if ctx.ops.is_empty() {
             if ctx.wakes_waiters {

@@ -221,8 +221,13 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
             "SQL.FORCESTAGE d 1 # 0 0 0 0 0 PUT k# %",
             "SQL.LOCK d 1 # 0 0 0 BLOCK 1 0 0 UPDATE WAIT k#",
             "SQL.SEQUENCE d 1 # 0 0 0 s SET # 1",
+            "SQL.STORES d 1 # 0 0 0 BLOCK 1 1",
+            "SQL.FINISH d 1 # 0 0 0 0",
+            "SQL.RESOLVE d 1 # 0 0 0 1",
+            "SQL.SWEEP d 1 # 0 0 0",
         ],
     ),
+    (&["SQL.STORES d 1 # 0 0 0 BLOCK 1 1"], &["SQL.CLOCK d 1 # 0 0 0 RESERVE"]),
     (&["FT.CREATE i# SCHEMA f TAG"], &["FT.DROPINDEX i#"]),
     (&["FT.CREATE i# SCHEMA f TAG", "FT.ALIASADD a# i#"], &["FT.ALIASDEL a#"]),
     (&["FT.DICTADD d# a b"], &["FT.DICTDEL d# a"]),
@@ -234,8 +239,13 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
 const UNTESTED: &[&str] = &["migrate", "function|delete"];
 
 /// Requests that are refused, where arguments cannot be derived from the arity.
-const REFUSED: &[&str] =
-    &["KV.TXN IF VERSION k = 0 THEN DEL k ELSE PUT k v", "SM.BATCH 2 delete i 2 create m", "BLMOVE a b LEFT LEFT 1", "MSETEX 1 k v"];
+const REFUSED: &[&str] = &[
+    "KV.TXN IF VERSION k = 0 THEN DEL k ELSE PUT k v",
+    "SM.BATCH 2 delete i 2 create m",
+    "BLMOVE a b LEFT LEFT 1",
+    "MSETEX 1 k v",
+    "SQL.PREPARE d 1 1 0 0 0 0 0 LOG 0 PUT k v",
+];
 
 const REQUESTS: usize = 24;
 const LARGE_BYTES: i64 = 100 * KIB;

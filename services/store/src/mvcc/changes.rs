@@ -3,6 +3,7 @@
 use crate::limits::SCAN_KEYS_MAX;
 use crate::mvcc::{Table, change_position, history_key};
 use crate::transaction::{Op, Transaction};
+use crate::tree::Row;
 use crate::{Change, ChangeKind, Context, Entry, FeatureLevel, KeyRange, Revision, Store};
 
 /// The sequence number of a revision's first deferred change. No transaction has this many changes.
@@ -39,6 +40,15 @@ impl Store {
         revisions.sort_unstable();
         revisions.dedup();
         Some(revisions)
+    }
+
+    /// The revisions after `revision` that wrote or deleted a key, in order. Some are repeated.
+    #[doc(hidden)]
+    pub fn changes_of<'a>(&'a self, key: &'a [u8], revision: Revision) -> impl Iterator<Item = Revision> {
+        let old = KeyRange { start: history_key(key, revision.saturating_add(1)), end: Some(history_key(key, Revision::MAX)) };
+        let lifetime = |row: Row<'_>| Some([Entry::decode(row)?.mod_revision, Revision::from_be_bytes(*row.0.last_chunk()?)]);
+        let old = self.table(Table::History).range(&old).filter_map(lifetime).flatten();
+        old.chain(self.get(key).map(|entry| entry.mod_revision)).filter(move |changed| *changed > revision)
     }
 
     /// The deferred changes of a revision in `range`. Finding the first is O(log² n).

@@ -601,8 +601,8 @@ impl WalBuffer {
     #[inline(never)]
     pub fn depends(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) -> Lsn {
         let wrote = std::mem::take(&mut self.appended);
-        if wrote && self.is_full() {
-            // Backpressure: the reply waits until the disk has caught up.
+        if wrote && (self.is_full() || (command.flags.has(Flags::SERVICE) && shard.stores().requires_wal_wait())) {
+            // Backpressure, or a step of a two-phase commit: the reply waits until the disk has caught up.
             return self.last;
         }
         let level = if wrote && self.mixed { self.policy.strongest() } else { self.policy.level(job.db) };
