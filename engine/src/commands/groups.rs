@@ -5,7 +5,7 @@ use crate::commands::keyspace::merge_core_replies;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
 use crate::groups::replace::Replacement;
-use crate::groups::{backup, upgrade};
+use crate::groups::{backup, pins, upgrade};
 use crate::replica_set::sets_replicated_setting;
 use crate::shared_state::SharedState;
 use base::clock::NEVER;
@@ -34,10 +34,22 @@ pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
             b"cancel" => admin::cancel(&network).await?,
             b"backup" => backup::create(&network, &shared, job).await?,
             b"finalize-upgrade" => upgrade::finalize(&network, &shared, plan.is_dry_run).await?,
-            _ => admin::plan(&network, &plan).await?,
+            _ => admin::plan(&network, &shared, &plan).await?,
         };
         Ok(json_reply(&report))
     });
+}
+
+/// `REPLICASET PIN partition group` and `UNPIN partition`
+pub(super) fn pin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
+    let group = request.args().iter_from(3).next().map(|name| String::from_utf8_lossy(name).into_owned());
+    match (number::parse_u64(request.args().get(2)).and_then(|number| u8::try_from(number).ok()), group.as_deref().map(check_name)) {
+        (None, _) => reply.error("ERR the partition must be a number from 0 to 255"),
+        (_, Some(Err(why))) => reply.error(&format!("ERR {why}")),
+        (Some(partition), _) => ctx.reply_from_task(move |network, shared| async move {
+            pins::set(&network, &shared, partition.into(), group).await.map(|report| json_reply(&report))
+        }),
+    }
 }
 
 /// `REPLICASET FORCE-RECOVER` on a node that waits for a place in a group.

@@ -33,6 +33,8 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
         b"backup" | b"cancel" | b"drain" | b"finalize-upgrade" | b"groups" | b"rebalance"
     ) {
         return super::groups::administer(ctx, request, &mut reply);
+    } else if matches!(args.get(1).to_ascii_lowercase().as_slice(), b"pin" | b"unpin") {
+        return super::groups::pin(ctx, request, &mut reply);
     }
     let is_forced = args.get(1).eq_ignore_ascii_case(b"transfer-leader") && args.get(args.len() - 1).eq_ignore_ascii_case(b"force");
     let count = args.len() - usize::from(is_forced);

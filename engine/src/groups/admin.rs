@@ -4,7 +4,7 @@ use super::control::{Control, Usage};
 use super::operations::{Operation, Profile};
 use super::report::summary;
 use super::weights::Weights;
-use super::{Node, plan, read_map, update_map};
+use super::{Node, pins, plan, read_map, update_map};
 use config::args::human_bytes;
 use futures_util::future::{join, join_all};
 use persistence::records::cluster_map::{ClusterMap, Group, GroupState, Planned};
@@ -41,6 +41,7 @@ pub(crate) async fn groups(network: &Network, node: &dyn Node) -> Result<Value, 
     };
     let mut report = summary(node, &map);
     report["is_current"] = is_current.into();
+    report["pins"] = if is_current { json!(pins::read(network, node).await.ok()) } else { Value::Null };
     for (index, usage) in usages(network, &map).await.into_values().enumerate() {
         let (row, usage) = (&mut report["groups"][index], usage.as_ref().ok());
         row["keys"] = json!(usage.map(|usage| usage.partitions.iter().map(|(keys, _)| keys).sum::<u64>()));
@@ -64,12 +65,13 @@ async fn usage(network: &Network, group: GroupId) -> Result<Usage, CallError> {
 }
 
 /// Computes a plan, and unless it is a dry run, puts it in place of the pending moves.
-pub(crate) async fn plan(network: &Network, request: &PlanRequest) -> Result<Value, CallError> {
-    let mut map = read_map(network).await?;
+pub(crate) async fn plan(network: &Network, node: &dyn Node, request: &PlanRequest) -> Result<Value, CallError> {
+    let (mut map, pins) = (read_map(network).await?, pins::read(network, node).await?);
     let (usages, profiles) = join(usages(network, &map), profiles(network, &map)).await;
     let weights = weights(&usages, &profiles);
     let replan = |map: &mut ClusterMap| {
         let sources = request.apply(map, &weights)?;
+        pins::enforce(map, &pins)?;
         let moves = describe_moves(map, &sources, &usages, &profiles)?;
         Ok(json!({
             "started": !request.is_dry_run,

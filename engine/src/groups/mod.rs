@@ -8,6 +8,7 @@ pub mod backup;
 mod control;
 pub(crate) mod forward;
 mod operations;
+pub(crate) mod pins;
 mod plan;
 pub(crate) mod replace;
 pub(crate) mod replace_first;

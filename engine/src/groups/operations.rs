@@ -24,6 +24,10 @@ pub(super) enum Operation {
     WasRemoved(GroupId),
     /// To the first group. Replies with a report.
     Replace(Replacement),
+    /// To the first group. Replies with all pins.
+    ReadPins,
+    /// The same, after logging this change.
+    Pin { partition: u16, group: Option<String> },
     /// To any other group than the first, as are the next three. Replies with its [`Survivor`](super::replace_first::Survivor).
     ReadCopy,
     /// The same, but refused while a member of the first group answers.

@@ -148,6 +148,8 @@ pub(super) fn groups(report: &Value) -> (String, bool) {
         [name, state, leader, alive, partitions, keys, group["memory_bytes"].as_u64().map_or("-".to_owned(), bytes)]
     };
     let mut text = table(["GROUP", "STATE", "LEADER", "ALIVE", "PARTITIONS", "KEYS", "MEMORY"], groups.iter().map(row));
+    let pins = report["pins"].as_object().into_iter().flatten();
+    text.extend(pins.map(|(partition, group)| format!("Partition {} is pinned to {}.\n", reply::harmless(partition), cell(group))));
     text.extend((report["remaining"] != 0).then(|| progress(report) + ".\n"));
     text.extend(report["error"].as_str().map(|error| format!("The last plan stopped: {error}\n")));
     text.extend(problems(report).map(|problem| format!("Problem: {problem}\n")));

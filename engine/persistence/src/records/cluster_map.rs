@@ -17,6 +17,8 @@ pub const GROUPS_MAX: usize = 64;
 pub const RECORDS: &[u8] = b"cluster/";
 const MAP_RECORD: &[u8] = b"cluster/map";
 const SELF_RECORD: &[u8] = b"cluster/self";
+/// It is outside [`RECORDS`], so that the other groups copy it like a definition.
+pub const PINS_RECORD: &[u8] = b"partition-pins";
 const FORMAT_VERSION: u8 = 1;
 
 /// The groups, the owner of each partition, and the moves that are planned or in progress.
@@ -214,6 +216,17 @@ impl View {
     }
 }
 
+/// The name of the group of each pinned partition.
+pub type Pins = std::collections::BTreeMap<u16, String>;
+
+pub fn read_pins(records: &Records) -> Result<Pins, SystemRecordError> {
+    read_record(records, PINS_RECORD).map(Option::unwrap_or_default)
+}
+
+pub fn pin_records(pins: &Pins) -> Records {
+    [(PINS_RECORD.to_vec(), [vec![FORMAT_VERSION], serde_json::to_vec(pins).expect("plain data")].concat())].into()
+}
+
 fn read_record<T: DeserializeOwned>(records: &Records, name: &[u8]) -> Result<Option<T>, SystemRecordError> {
     let Some(record) = records.get(name) else { return Ok(None) };
     let [FORMAT_VERSION, json @ ..] = record.as_slice() else { return Err(SystemRecordError::Version(name.to_vec())) };
@@ -225,12 +238,12 @@ fn read_record<T: DeserializeOwned>(records: &Records, name: &[u8]) -> Result<Op
 /// A standalone server has them only from a restored backup. It erases the cluster's identity and addresses, so that a replica set
 /// founded on this data never contacts the original cluster.
 pub fn retained_records(stored: &Records, is_member: bool) -> Records {
-    let Some(mut view) = View::read(stored).ok().flatten().filter(|_| !is_member) else {
-        return stored.iter().filter(|(name, _)| name.starts_with(RECORDS)).map(|(name, value)| (name.clone(), value.clone())).collect();
-    };
+    let kept = stored.iter().filter(|(name, _)| name.starts_with(RECORDS) || *name == PINS_RECORD);
+    let kept = kept.map(|(name, value)| (name.clone(), value.clone()));
+    let Some(mut view) = View::read(stored).ok().flatten().filter(|_| !is_member) else { return kept.collect() };
     view.map.id = 0;
     for group in &mut view.map.groups {
         (group.peers, group.state, group.founder) = (Vec::new(), GroupState::Restoring, None);
     }
-    view.records()
+    kept.chain(view.records()).collect()
 }

@@ -12,6 +12,7 @@
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
 //! | `feature-level` | One byte, in format version 2; see `level` |
 //! | `cluster/...` | The [map](cluster_map) of a sharded cluster |
+//! | `partition-pins` | JSON: the group of each pinned partition |
 //! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
@@ -66,7 +67,7 @@ pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
             None if name.starts_with(SETTING) || name.starts_with(cluster_map::RECORDS) => None,
-            None if name.starts_with(catalog::RECORD_PREFIX) => None,
+            None if name.starts_with(catalog::RECORD_PREFIX) || name == cluster_map::PINS_RECORD => None,
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }

@@ -101,7 +101,7 @@ impl<K: Kernel> Context<'_, K> {
     }
 
     /// Replaces the system records whose names are selected, and returns the number of changes.
-    fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
+    pub(super) fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
         let (stored, now) = (self.shard.system_records(), self.now.wall.0);
         let mut changes = system::difference(stored, records);
         changes.retain(|(name, _)| is_selected(name));

@@ -2,10 +2,11 @@
 
 use super::{Action, Context, Response, encoded};
 use crate::groups::operations::{Operation, encode};
+use crate::groups::pins;
 use crate::groups::replace::Replacement;
 use crate::groups::replace_first::{Succession, Survivor};
 use netio::Kernel;
-use persistence::records::cluster_map::View;
+use persistence::records::cluster_map::{PINS_RECORD, Pins, View, pin_records, read_pins};
 use replication::{CallError, GroupId, Health};
 use serde_json::Value;
 use shards::key::PARTITION_COUNT;
@@ -22,6 +23,8 @@ impl<K: Kernel> Context<'_, K> {
             Operation::Holdings => return Ok(Response::After(Action::Holdings)),
             Operation::WasRemoved(group) => Ok(encode(&self.node.groups().view().is_some_and(|view| view.map.was_removed(group)))),
             Operation::Replace(replacement) if self.owns_system_records => self.replace_group(&replacement).map(|report| encode(&report)),
+            Operation::ReadPins if self.owns_system_records => self.pins().map(|pins| encode(&pins)),
+            Operation::Pin { partition, group } if self.owns_system_records => self.pin(partition, group).map(|pins| encode(&pins)),
             Operation::ReadCopy if self.owns_system_records => self.survivor().map(|survivor| encode(&survivor)),
             Operation::ConfirmFirstIsLost if self.owns_system_records => {
                 let survivor = self.survivor()?;
@@ -38,6 +41,19 @@ impl<K: Kernel> Context<'_, K> {
             _ => Err(CallError::Refused("this request is for core 0".to_owned())),
         };
         outcome.map(Response::AfterCommit)
+    }
+
+    fn pins(&self) -> Result<Pins, CallError> {
+        read_pins(self.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
+    }
+
+    fn pin(&mut self, partition: u16, group: Option<String>) -> Result<Pins, CallError> {
+        let (map, mut pins) = (self.authoritative_map()?, self.pins()?);
+        group.iter().try_for_each(|name| pins::target(&map, name).map(drop)).map_err(CallError::Refused)?;
+        pins.remove(&partition);
+        pins.extend(group.map(|name| (partition, name)));
+        self.replace_records(pin_records(&pins), |name| name == PINS_RECORD);
+        Ok(pins)
     }
 
     /// Fails unless `lost` may be replaced.

@@ -47,6 +47,8 @@ const SUBCOMMANDS: &[Row] = &[
     subcommand("replicaset|groups", 2, CHANGE, "", "Returns the groups, the partition map and the progress of moves, as JSON."),
     subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands.").attributes(&[Attribute::Report]),
     subcommand("replicaset|history", 2, ADMIN_ANY_STATE, "", "Returns the recent terms and their leaders, as JSON."),
+    subcommand("replicaset|pin", 4, CHANGE, "partition group", "Starts to move a partition to a group, where later plans leave it.")
+        .attributes(&[Attribute::Audited]),
     subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups.")
         .attributes(&[Attribute::Audited]),
@@ -63,6 +65,7 @@ const SUBCOMMANDS: &[Row] = &[
         "Transfers leadership to this voter, or to the most suitable one. FORCE does not wait for running commands.",
     )
     .attributes(&[Attribute::Audited]),
+    subcommand("replicaset|unpin", 3, CHANGE, "partition", "Lets plans move a pinned partition again.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.")
         .about("7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
