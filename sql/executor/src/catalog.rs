@@ -381,6 +381,11 @@ impl Catalog {
         all.filter(|(.., key)| key.table == oid).collect()
     }
 
+    /// The foreign keys that may reference rows of a table: its own, and those of the tables that it is a partition of.
+    pub(crate) fn references_into(&self, oid: Oid) -> Vec<(&Arc<Table>, &Constraint, &ForeignKey)> {
+        self.objects().ancestors(oid).flat_map(|ancestor| self.references_to(ancestor)).collect()
+    }
+
     pub(crate) fn rules(&self, oid: Oid) -> Result<Arc<Rules>> {
         if let Some(rules) = lock(&self.rules).get(&oid) {
             return Ok(rules.clone());

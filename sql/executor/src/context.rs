@@ -13,7 +13,6 @@ use sql_types::{Datum, Error, Result};
 
 use crate::dml::{AfterEvents, Compound};
 use crate::explain::Meter;
-use crate::layout::{self, record};
 use crate::scope::{Scope, SessionState};
 use crate::settings::Values;
 use crate::stored::Relations;
@@ -231,11 +230,6 @@ impl Context {
             }
         }
         Ok(true)
-    }
-
-    /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next request.
-    pub(crate) fn guard(&self, relation: Oid) {
-        self.transaction().guard(layout::catalog_key(record::TABLE, relation));
     }
 
     /// Runs I/O from synchronous code, on a thread that serves no other session.

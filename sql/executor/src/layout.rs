@@ -1,12 +1,14 @@
 //! The stored format of a database.
 //!
 //! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog, 1 holds recent
-//! notifications, and 2 the log of catalog changes.
+//! notifications, 2 the log of catalog changes, and 4 the stores of partition bounds. A partition's identifiers name its
+//! [store](sql_storage::Place), where its catalog key is mirrored with an empty value.
 //!
 //! | Key after the identifier | Value |
 //! | --- | --- |
 //! | Catalog: record kind, OID | JSON |
 //! | Catalog log: nothing; entry number | The last entry's number; the kinds and OIDs of the changed records, as JSON |
+//! | Bounds: 16 bytes of the SHA-256 of their JSON, innermost first | The first identifier of their store, as JSON |
 //! | Row: primary key, or a generated row number | The column values; columns added later are absent, and read as their [`missing_value`] |
 //! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
 //! | Other index entry: indexed values, row's key | The same |
@@ -26,11 +28,14 @@ use crate::Row;
 /// gets an object, column type or missing value of the second. Each format has a record of its own.
 pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
+/// Has tables outside the home store.
+pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
 /// The state of [continuous views](crate::dml::continuous).
 pub(crate) const CONTINUOUS: u32 = 3;
+pub(crate) const PLACEMENT: u32 = 4;
 pub(crate) const PREFIX_BYTES: usize = 4;
 /// Starts the value of an index entry that has columns. No encoded key starts with it.
 const COVERING: u8 = 0xFF;

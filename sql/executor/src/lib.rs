@@ -34,6 +34,7 @@ mod notifications;
 mod offload;
 mod outcome;
 mod partitions;
+mod placement;
 mod plan;
 mod privileges;
 mod roles;

@@ -71,6 +71,11 @@ impl Partitions {
 
     /// The partitions that may have rows whose first key part compares in each of these ways with one of the values.
     pub(crate) fn candidates(&self, conditions: &[(Comparison, Vec<Datum>)]) -> Vec<Oid> {
+        if let ([_], Some((_, values))) =
+            (&self.key[..], conditions.iter().find(|(how, values)| *how == Comparison::Eq && values.len() == 1))
+        {
+            return self.find(values).into_iter().collect();
+        }
         let may_hold = |oid: Oid, bound: &PartitionBound, comparison: Comparison, value: &Datum| match bound {
             _ if comparison == Comparison::Eq && self.key.len() == 1 => self.find(std::slice::from_ref(value)) == Some(oid),
             PartitionBound::List(values) => values.iter().any(|own| comparison.holds(own.0.cmp(value))),

@@ -107,6 +107,16 @@ impl Plan {
         }
     }
 
+    /// Whether a short plan reads at most one row of the snapshot.
+    pub(crate) async fn is_point_access(&self, context: &Context) -> Result<bool> {
+        let path = match &self.operation {
+            Operation::Query { plan: QueryPlan::Simple(select), .. } => select.path(),
+            Operation::Modify(modify) => modify.path(),
+            other => return Ok(matches!(other, Operation::Insert(_))),
+        };
+        Ok(if let Some(path) = path { path.point_lookup(context).await?.is_some() } else { false })
+    }
+
     /// The input of `CALL`.
     pub(crate) async fn arguments(&self, context: &Context) -> Result<crate::Row> {
         Ok(self.operation.run(context).await?.2.collect(context).await?.pop().unwrap_or_default())

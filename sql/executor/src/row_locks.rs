@@ -1,5 +1,7 @@
 //! Locking the rows that a statement found in its snapshot, and finding their newest versions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use sql_planner::locking::{LockStrength, TableLock};
 use sql_planner::schema::Table;
@@ -83,7 +85,9 @@ impl Context {
     /// Locks one row by storage key. The caller must pass an error on unchanged.
     #[doc(hidden)]
     pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
-        Ok(match self.follow(&[storage_key(key)?], request(lock.strength, lock.wait)).await?.pop().flatten() {
+        let keys = [storage_key(key)?];
+        self.guard_holders(&lock.scan.table, &keys);
+        Ok(match self.follow(&keys, request(lock.strength, lock.wait)).await?.pop().flatten() {
             Some(row) if row.changed => self.decode(&lock.scan.table, &row)?.map_or(Fate::Absent, Fate::Changed),
             Some(_) => Fate::Unchanged,
             None => Fate::Absent,
@@ -94,18 +98,20 @@ impl Context {
 impl AccessPath {
     /// Locks and reads the row in one round trip, if the filter only names its key. At higher isolation levels the snapshot decides whether
     /// there is a row to lock, so this returns `None`.
-    pub(crate) async fn lock_directly(&self, context: &Context, request: Request) -> Result<Option<Vec<Row>>> {
-        if !self.is_primary_key_lookup()
-            || context.transaction().isolation() != Isolation::ReadCommitted
-            || context.compound.get().is_some()
-        {
+    pub(crate) async fn lock_directly(self: &Arc<Self>, context: &Context, request: Request) -> Result<Option<Vec<Row>>> {
+        if context.transaction().isolation() != Isolation::ReadCommitted || context.compound.get().is_some() {
             return Ok(None);
         }
-        let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
+        let Some(path) = self.point_lookup(context).await? else { return Ok(None) };
+        if !Arc::ptr_eq(&path, self) {
+            context.guard_through(self.table(), path.table());
+        }
+        let Keys::Points(keys) = path.keys(context).await? else { return Ok(None) };
         let rows = context.follow(&keys, request).await?;
         let found = keys.iter().zip(&rows).filter_map(|(key, row)| row.as_ref().filter(|row| row.key == key));
         let rows = found.filter_map(|row| context.decode(self.table(), row).transpose()).collect::<Result<Vec<_>>>()?;
-        context.count_rows(self, Stage::Scan, rows.len());
+        context.count_rows(&**self, Stage::Partition(path.table().oid), rows.len());
+        context.count_rows(&**self, Stage::Scan, rows.len());
         Ok(Some(rows))
     }
 }
@@ -120,6 +126,7 @@ pub(crate) async fn lock_and_recheck(
     request: Request,
 ) -> Result<Vec<Row>> {
     let keys = candidates.iter().map(|row| layout::row_key(table, row)).collect::<Result<Vec<_>>>()?;
+    context.guard_holders(table, &keys);
     let mut rows = Vec::with_capacity(keys.len());
     for (candidate, locked) in candidates.into_iter().zip(context.follow(&keys, request).await?) {
         let Some(locked) = locked else { continue };

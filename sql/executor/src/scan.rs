@@ -111,7 +111,6 @@ impl Cursor {
     fn next_of_partitions<'a>(&'a mut self, context: &'a Context) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
         Box::pin(async move {
             if !std::mem::replace(&mut self.started, true) {
-                leave_io_thread().await;
                 let paths = self.path.partitions(context).await?;
                 self.partitions = paths.into_iter().map(|path| Self::new(path, self.view, Some(self.first_page))).collect();
             }

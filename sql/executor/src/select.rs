@@ -94,6 +94,10 @@ impl Select {
             && are_short(operands.chain(filter).chain(limit).chain(offset).chain(output))
     }
 
+    pub(crate) fn path(&self) -> Option<&Arc<AccessPath>> {
+        self.path.as_ref()
+    }
+
     fn needs_sort(&self) -> bool {
         !self.query.order.is_empty() && self.path.as_ref().is_some_and(|path| !path.is_ordered())
     }
@@ -101,6 +105,9 @@ impl Select {
     /// The query, if it would scan a table that is large enough for the query engine.
     async fn large_scan(&self, context: &Context) -> Result<Option<&Query>> {
         let Some((path, whole)) = self.path.as_ref().filter(|path| !path.uses_index()).zip(self.whole.as_deref()) else { return Ok(None) };
+        if path.rules.partitions.is_some() {
+            return Ok(None);
+        }
         let rows = context.session().database.store.count(&layout::range(path.table().storage)).await?;
         Ok((rows as f64 >= context.min_columnar_rows()).then_some(whole))
     }

@@ -58,6 +58,8 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("check_function_bodies", "on", Kind::Bool),
     ("client_encoding", "UTF8", Kind::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"])),
     ("client_min_messages", "notice", MESSAGE_LEVEL),
+    ("corewheel.spread_tables", "off", Kind::Bool),
+    ("corewheel.stores", "16", Kind::Text),
     ("DateStyle", "ISO, MDY", Kind::Fixed(&["iso", "mdy", "iso,mdy", "iso, us"])),
     ("default_table_access_method", "heap", Kind::Fixed(&[])),
     ("default_tablespace", "", Kind::Fixed(&[])),

@@ -136,6 +136,25 @@ impl Storage {
         run(rules).await.map(drop)
     }
 
+    /// Pins a partition of the cluster to a group, or unpins it, as `caller` connected from `origin`.
+    #[doc(hidden)]
+    pub async fn pin(&self, (caller, origin): (&str, SocketAddr), partition: u16, group: Option<&str>) -> Result<()> {
+        let command = Args::of(&["REPLICASET", if group.is_some() { "PIN" } else { "UNPIN" }]).number(partition);
+        let requests = [Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]), group.into_iter().fold(command, Args::arg)];
+        let reply = self.0.leader.call(&requests.map(|args| args.request()), Delivery::Exclusive).await;
+        reply.map(drop).map_err(|error| match error.code {
+            sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, error.message.clone()),
+            sqlstate::SYSTEM_ERROR => Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.message.clone()),
+            _ => error,
+        })
+    }
+
+    /// Whether the server has snapshots but no WAL, so that a restart finds each store as of another moment.
+    #[doc(hidden)]
+    pub async fn has_only_snapshots(&self) -> Result<bool> {
+        self.call_node(Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"])).await?.flag()
+    }
+
     /// The users who may use SQL.
     pub async fn users(&self) -> Result<Vec<User>> {
         let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;

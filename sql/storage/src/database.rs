@@ -1,86 +1,85 @@
-//! One database's link, and the lease that keeps this process's locks and snapshots alive.
+//! A database: its stores, its open transactions, and requests that wait for whatever is in their way.
 
-use crate::link::{Delivery, Link, Target};
-use crate::resp::{Args, Reply};
+mod deadlocks;
+mod leases;
+mod places;
+mod resolution;
+
+use crate::link::{Delivery, NO_CLOCK, PENDING};
+use crate::resp::Args;
+use crate::store::{Position, Request, Response, Store, TIMESTAMP_MIN, TransactionId};
 use crate::transaction::{BATCH_KEYS_MAX, unpack};
-use crate::{Config, Isolation, KeyRange, Transaction, lock};
+use crate::{Config, Isolation, KeyRange, Place, Transaction, lock};
 use bytes::Bytes;
+use deadlocks::WaitGraph;
+use resolution::Pending;
 use sql_types::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 use tokio::runtime::Handle;
 
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Connections close after this many intervals without a transaction.
+/// Connections close after this many renewal intervals without a transaction.
 const IDLE_INTERVALS: u64 = 30;
-const BLOCKING_COMMANDS: [&str; 4] = ["SQL.LOCK", "SQL.COMMIT", "SQL.FORCECOMMIT", "SQL.SYNC"];
-/// A blocked request is repeated at this interval, which is when the engine notices expired leases.
-const BLOCK_MS: u64 = 500;
-
-static NEXT_TRANSACTION: AtomicU64 = AtomicU64::new(1);
 
 /// A key space with transactions.
 #[derive(Clone)]
 pub struct Database(Arc<Shared>);
 
 struct Shared {
-    name: String,
+    config: Arc<Config>,
     client: u64,
+    renewals: Handle,
     is_level_4: Arc<AtomicBool>,
-    link: Link,
-    /// Belongs to the renewal thread.
-    renewal_link: Link,
+    /// Whether it is known to have several stores. Until then, any key is in the home store.
+    is_distributed: AtomicBool,
+    home: Arc<Store>,
+    others: Mutex<BTreeMap<Place, Arc<Store>>>,
     state: Mutex<State>,
     ids: tokio::sync::Mutex<IdBlock>,
+    waits: tokio::sync::Mutex<WaitGraph>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Open transactions with their snapshots, or zero.
-    open: BTreeMap<u64, u64>,
+    /// Open transactions with their snapshots, or zero. A revision belongs to the store beside it.
+    open: BTreeMap<u64, (Place, u64)>,
     idle_intervals: u64,
-    /// The engine's last known epoch, and the newest revision known to be durable in it.
-    epoch: u64,
-    durable: u64,
 }
 
 /// Reserved IDs. They are valid only in their epoch, because a failover may lose the reservation.
 #[derive(Default)]
 pub(crate) struct IdBlock {
     pub(crate) epoch: u64,
+    /// Whether the reservation is known to be durable.
+    pub(crate) is_durable: bool,
     pub(crate) unused: Range<u64>,
 }
 
-/// What a request says about its transaction. Zero means none yet.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Position {
-    pub(crate) transaction: u64,
-    pub(crate) epoch: u64,
-    pub(crate) snapshot: u64,
-}
-
-pub(crate) struct Response {
-    pub(crate) position: Position,
-    pub(crate) catalog_version: u64,
-    pub(crate) result: Reply,
+/// It follows the time in microseconds, because a prepared transaction outlives its process, whose successor may get the same ID.
+fn next_number() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_max(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64, Ordering::Relaxed);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 impl Database {
     pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, is_level_4: &Arc<AtomicBool>, renewals: &Handle) -> Database {
-        let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.to_owned())));
         let shared = Arc::new(Shared {
-            name: name.to_owned(),
+            config: config.clone(),
             client,
+            renewals: renewals.clone(),
             is_level_4: is_level_4.clone(),
-            link,
-            renewal_link,
+            is_distributed: AtomicBool::new(false),
+            home: Arc::new(Store::new(config, name.to_owned())),
+            others: Mutex::default(),
             state: Mutex::default(),
             ids: Default::default(),
+            waits: Default::default(),
         });
-        renewals.spawn(keep_lease(Arc::downgrade(&shared)));
+        renewals.spawn(leases::keep(Arc::downgrade(&shared), Place::HOME));
         Database(shared)
     }
 
@@ -88,8 +87,8 @@ impl Database {
     pub fn begin(&self, isolation: Isolation) -> Transaction {
         let mut state = lock(&self.0.state);
         // Numbered under the lock, so that a renewal lists every open transaction below its own number.
-        let number = NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed);
-        state.open.insert(number, 0);
+        let number = next_number();
+        state.open.insert(number, (Place::HOME, 0));
         state.idle_intervals = 0;
         Transaction::new(self.clone(), number, isolation)
     }
@@ -97,7 +96,7 @@ impl Database {
     /// Estimates the committed keys in a range. O(log n).
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
-        self.call("SQL.COUNT", Position::default(), &args, Delivery::Immediate).await?.result.unsigned()
+        self.call(self.place_of(&range.start), "SQL.COUNT", Position::default(), &args, Delivery::Immediate).await?.result.unsigned()
     }
 
     /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It needs feature level 4.
@@ -106,7 +105,11 @@ impl Database {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while !positions.is_empty() && bytes < bytes_max {
             let args = positions.iter().copied().take(BATCH_KEYS_MAX).fold(Args::default().arg(&range.start).arg(&range.end), Args::number);
-            let [packed, answered] = self.call("SQL.SAMPLE", Position::default(), &args, Delivery::Exclusive).await?.result.fields()?;
+            let [packed, answered] = self
+                .call(self.place_of(&range.start), "SQL.SAMPLE", Position::default(), &args, Delivery::Exclusive)
+                .await?
+                .result
+                .fields()?;
             positions = positions.get(answered.unsigned()?.max(1) as usize..).unwrap_or_default();
             let mut packed = packed.bytes()?;
             bytes += packed.len();
@@ -119,8 +122,10 @@ impl Database {
 
     /// Deletes all data. The store's name must not be used again.
     pub async fn destroy(&self) -> Result<()> {
-        self.call("SQL.DESTROY", Position::default(), &Args::default(), Delivery::Exclusive).await?;
-        self.0.link.disconnect();
+        for place in self.places().await?.into_iter().chain([Place::HOME]) {
+            self.call(place, "SQL.DESTROY", Position::default(), &Args::default(), Delivery::Exclusive).await?;
+            self.store(place).link.disconnect();
+        }
         Ok(())
     }
 
@@ -139,25 +144,25 @@ impl Database {
     }
 
     pub(crate) fn epoch(&self) -> u64 {
-        lock(&self.0.state).epoch
+        self.0.home.epoch()
     }
 
     /// Keeps a snapshot under a number that no transaction has.
-    pub(crate) fn pin(&self, snapshot: u64) -> u64 {
+    pub(crate) fn pin(&self, place: Place, snapshot: u64) -> u64 {
         let mut state = lock(&self.0.state);
-        let number = NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed);
-        state.open.insert(number, snapshot);
+        let number = next_number();
+        state.open.insert(number, (place, snapshot));
         number
     }
 
     pub(crate) fn move_pin(&self, pin: u64, transaction: u64) {
         let open = &mut lock(&self.0.state).open;
-        let snapshot = open.remove(&pin).unwrap_or(0);
+        let snapshot = open.remove(&pin).unwrap_or_default();
         open.entry(transaction).and_modify(|pinned| *pinned = snapshot);
     }
 
     pub(crate) fn unpin(&self, transaction: u64) {
-        lock(&self.0.state).open.entry(transaction).and_modify(|pinned| *pinned = 0);
+        lock(&self.0.state).open.entry(transaction).and_modify(|(_, pinned)| *pinned = 0);
     }
 
     pub(crate) fn end(&self, transaction: u64) {
@@ -165,73 +170,57 @@ impl Database {
     }
 
     /// Releases the locks taken since a savepoint, or all for zero.
-    pub(crate) async fn release(&self, position: Position, savepoint: u64) -> Result<()> {
-        Box::pin(self.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::AtMostOnce)).await.map(drop)
+    pub(crate) async fn release(&self, positions: Vec<(Place, Position)>, savepoint: u64) -> Result<()> {
+        let args = Args::default().number(savepoint);
+        let releases = positions.into_iter().map(|(place, at)| self.call(place, "SQL.RELEASE", at, &args, Delivery::AtMostOnce));
+        futures::future::join_all(releases).await.into_iter().try_for_each(|released| released.map(drop))
     }
 
-    /// Sends a command. The snapshot in the response stays pinned until the transaction's next one.
+    /// Sends a command. A new snapshot of the home store stays pinned until the transaction's next one.
     /// An immediate request that would have to wait is repeated where it can.
-    pub(crate) async fn call(&self, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
-        self.call_on(&self.0.link, command, position, args, delivery).await
-    }
-
-    async fn call_on(&self, link: &Link, command: &str, at: Position, args: &Args, delivery: Delivery) -> Result<Response> {
-        let may_block = BLOCKING_COMMANDS.contains(&command);
-        let fallback = match delivery {
-            Delivery::Immediate if may_block => Delivery::Exclusive,
-            Delivery::Immediate => Delivery::Pipelined,
-            other => other,
-        };
-        let mut delivery = if self.is_level_4() { delivery } else { fallback };
-        let [epoch, snapshot, durable, catalog_version, result] = loop {
-            let header = [self.0.client, at.transaction, at.epoch, at.snapshot, lock(&self.0.state).durable];
-            let header = header.into_iter().fold(Args::of(&[command, &self.0.name]), Args::number);
-            let header = match delivery {
-                Delivery::Immediate => header.arg("TRY"),
-                _ if may_block => header.arg("BLOCK").number(BLOCK_MS),
-                _ => header,
-            };
-            // Null means that the request has to wait, or is still blocked.
-            if let Some(fields) = link.call(&[header.append(args).request()], delivery).await?.optional(Reply::fields)? {
-                break fields;
-            }
-            delivery = fallback;
-        };
-        let position = Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at };
-        let mut state = lock(&self.0.state);
-        state.durable = durable.unsigned()?.max(if state.epoch == position.epoch { state.durable } else { 0 });
-        state.epoch = position.epoch;
-        state.open.entry(at.transaction).and_modify(|pinned| *pinned = position.snapshot);
-        Ok(Response { position, catalog_version: catalog_version.unsigned()?, result })
-    }
-
-    /// Returns whether the engine has released locks left to free, which further renewals do.
-    async fn renew(&self) -> Result<bool> {
-        let (transaction, args) = {
-            let state = lock(&self.0.state);
-            let oldest_snapshot = state.open.values().filter(|snapshot| **snapshot != 0).min().unwrap_or(&0);
-            let args = state.open.keys().copied().fold(Args::default().number(*oldest_snapshot), Args::number);
-            (NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed), args)
-        };
-        let position = Position { transaction, ..Position::default() };
-        self.call_on(&self.0.renewal_link, "SQL.RENEW", position, &args, Delivery::Exclusive).await?.result.flag()
-    }
-}
-
-async fn keep_lease(shared: Weak<Shared>) {
-    loop {
-        tokio::time::sleep(RENEWAL_INTERVAL).await;
-        let Some(database) = shared.upgrade().map(Database) else { return };
-        let idle_intervals = {
-            let mut state = lock(&database.0.state);
-            state.idle_intervals = if state.open.is_empty() { state.idle_intervals + 1 } else { 0 };
-            state.idle_intervals
-        };
-        if idle_intervals <= 2 {
-            while database.renew().await.inspect_err(|error| tracing::debug!(%error, "cannot renew the SQL lease")).unwrap_or(false) {}
-        } else if idle_intervals == IDLE_INTERVALS {
-            database.0.link.disconnect();
-            database.0.renewal_link.disconnect();
+    pub(crate) async fn call(&self, place: Place, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
+        let (store, mut request) = (self.store(place), Request { command, client: self.0.client, position, args, delivery });
+        if !self.is_level_4() {
+            request.allow_waiting();
         }
+        loop {
+            match store.send(&store.link, request).await {
+                Ok(Some(response)) => {
+                    if place == Place::HOME {
+                        self.note_snapshot(response.position);
+                    }
+                    return Ok(response);
+                }
+                Ok(None) if request.delivery == Delivery::Immediate => request.allow_waiting(),
+                Ok(None) if self.is_distributed() => Box::pin(self.check_deadlock(self.id(position.transaction))).await?,
+                Ok(None) => {}
+                Err(error) if error.code == NO_CLOCK => Box::pin(self.start_clock()).await?,
+                Err(error) if error.code == PENDING => {
+                    let pending = Pending::parse(&error)?;
+                    // With a new timestamp each time, a read could meet one commit after another.
+                    if pending.snapshot >= TIMESTAMP_MIN && command != "SQL.LOCK" {
+                        request.position.snapshot = pending.snapshot;
+                        self.note_snapshot(request.position);
+                    }
+                    Box::pin(self.wait_for(place, &pending)).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn note_snapshot(&self, Position { transaction, snapshot, .. }: Position) {
+        let pin = |(_, pinned): &mut (Place, u64)| {
+            // A validation in several calls names revisions, while other stores still need the timestamp.
+            *pinned = if snapshot < TIMESTAMP_MIN && *pinned >= TIMESTAMP_MIN { *pinned } else { snapshot };
+        };
+        lock(&self.0.state).open.entry(transaction).and_modify(pin);
+        if snapshot >= TIMESTAMP_MIN {
+            self.note_distributed();
+        }
+    }
+
+    pub(crate) fn id(&self, number: u64) -> TransactionId {
+        TransactionId { number, client: self.0.client }
     }
 }

@@ -5,17 +5,23 @@ mod database;
 mod link;
 mod moves;
 mod parts;
+mod place;
 mod range;
 mod resp;
 #[doc(hidden)]
 pub mod scram;
+#[cfg(test)]
+mod simulation;
 mod sorted_rows;
+mod store;
 mod transaction;
 mod write_buffer;
 
 pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
 pub use link::Config;
+#[doc(hidden)]
+pub use place::Place;
 pub use range::KeyRange;
 #[doc(hidden)]
 pub use sorted_rows::SortedRows;

@@ -7,11 +7,11 @@ use sql_types::{Error, Result, sqlstate};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{MissedTickBehavior, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 /// How long a request waits for an election, recovery or partition move.
 const RETRY_WINDOW: Duration = Duration::from_secs(15);
@@ -20,6 +20,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_CONNECTIONS_MAX: usize = 64;
 const PIPELINE_DEPTH_MAX: usize = 1024;
+
+/// The codes of errors that [`crate::Database`] handles itself: a commit is in the way, or timestamps must be reserved.
+pub(crate) const PENDING: &str = "XXP01";
+pub(crate) const NO_CLOCK: &str = "XXP02";
 
 /// How to reach the engine.
 pub struct Config {
@@ -73,6 +77,10 @@ impl Link {
         loop {
             let mut is_sent = false;
             let result = match (delivery, requests) {
+                #[cfg(test)]
+                (_, [request]) if self.config.secret.is_empty() => {
+                    crate::simulation::send(&self.config.socket, request, &mut is_sent).await
+                }
                 (Delivery::Pipelined | Delivery::Immediate, [request]) => self.send_shared(request, delivery).await,
                 _ => {
                     Box::pin(timeout(REPLY_TIMEOUT, self.send_alone(requests, &mut is_sent))).await.unwrap_or_else(|late| Err(late.into()))
@@ -249,6 +257,8 @@ fn translate(error: &str) -> Error {
     let code = match prefix {
         "ABORTED" | "CONFLICT" | "FUTUREREV" => return serialization_failure(message),
         "COMPACTED" => return serialization_failure("the lease on the transaction's snapshot expired"),
+        "PENDING" => PENDING,
+        "NOCLOCK" => NO_CLOCK,
         "DEADLOCK" => sqlstate::DEADLOCK_DETECTED,
         "NOWAIT" => sqlstate::LOCK_NOT_AVAILABLE,
         "TOOLARGE" => sqlstate::PROGRAM_LIMIT_EXCEEDED,

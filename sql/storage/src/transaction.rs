@@ -7,6 +7,7 @@ mod nested;
 mod reader;
 mod reads;
 mod sequences;
+mod stores;
 
 pub use changes::RangeVersion;
 pub use commit::Savepoint;
@@ -16,12 +17,12 @@ pub(crate) use reads::unpack;
 pub use reads::{Scan, ScanOptions, View};
 pub use sequences::SequenceOptions;
 
-use crate::database::Position;
 use crate::link::Delivery;
 use crate::range::ReadSet;
 use crate::resp::{Args, Reply};
+use crate::store::{Position, TIMESTAMP_MIN};
 use crate::write_buffer::{Operation, WriteBuffer};
-use crate::{Database, KeyRange, SortedRows, lock};
+use crate::{Database, KeyRange, Place, SortedRows, lock};
 use bytes::Bytes;
 use sql_types::{Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -79,7 +80,15 @@ struct Shared {
 #[derive(Default)]
 struct State {
     isolation: Isolation,
-    position: Position,
+    number: u64,
+    /// A timestamp, a revision of the home store, or zero.
+    snapshot: u64,
+    home: Branch,
+    others: BTreeMap<Place, Branch>,
+    /// See [`Transaction::expect_point_access`].
+    is_point_access: bool,
+    /// A store has confirmed `expected_catalog`, although the statement has no snapshot.
+    is_catalog_checked: bool,
     is_finished: bool,
     /// See [`Transaction::reader`].
     is_reader: bool,
@@ -91,20 +100,47 @@ struct State {
     empty_ranges: Vec<KeyRange>,
     savepoints: u64,
     lock_timeout: Option<Duration>,
-    pending_guards: Vec<Bytes>,
+    pending_guards: Vec<(Place, Bytes)>,
     /// Each with the savepoint after which it was taken.
     held_guards: BTreeMap<Bytes, u64>,
-    /// The engine may know the transaction, so it must be told of its end.
-    needs_release: bool,
-    /// The engine has granted locks, so the transaction must fail if the engine forgets it.
-    is_registered: bool,
     /// Such a request may still arrive and release locks that were taken after it, so the transaction must not write.
     unanswered_releases: u32,
     used_sequence: bool,
     keys: KeyCounts,
 }
 
+/// What a transaction has in one store.
+#[derive(Default)]
+struct Branch {
+    epoch: u64,
+    /// The store may know the transaction, so it must be told of its end.
+    needs_release: bool,
+    /// The store has granted locks, so the transaction must fail if the store forgets it.
+    is_registered: bool,
+    /// Some of them are not guards. A guard matters only beside writes, which check their own store.
+    has_locks: bool,
+}
+
 impl State {
+    fn branch(&mut self, place: Place) -> &mut Branch {
+        if place == Place::HOME { &mut self.home } else { self.others.entry(place).or_default() }
+    }
+
+    fn places(&self, select: fn(&Branch) -> bool) -> impl Iterator<Item = Place> {
+        [(&Place::HOME, &self.home)].into_iter().chain(&self.others).filter(move |(_, branch)| select(branch)).map(|(place, _)| *place)
+    }
+
+    /// A snapshot that is a revision predates the other stores, so it has only the transaction's own tables there.
+    fn position_in(&self, place: Place) -> Position {
+        let branch = if place == Place::HOME { Some(&self.home) } else { self.others.get(&place) };
+        let snapshot = if place == Place::HOME || self.snapshot >= TIMESTAMP_MIN { self.snapshot } else { 0 };
+        Position { transaction: self.number, epoch: branch.map_or(0, |branch| branch.epoch), snapshot }
+    }
+
+    fn unreleased(&self) -> Vec<(Place, Position)> {
+        self.places(|branch| branch.needs_release).map(|place| (place, self.position_in(place))).collect()
+    }
+
     fn check_catalog(&self) -> Result<()> {
         if self.expected_catalog.is_none() || self.expected_catalog == self.catalog_version { Ok(()) } else { Err(stale_catalog()) }
     }
@@ -135,7 +171,7 @@ impl State {
 
 impl Transaction {
     pub(crate) fn new(database: Database, number: u64, isolation: Isolation) -> Transaction {
-        let state = State { isolation, position: Position { transaction: number, ..Position::default() }, ..State::default() };
+        let state = State { isolation, number, ..State::default() };
         Transaction(Arc::new(Shared { database, state: state.into(), taking_snapshot: ().into(), locking: ().into() }))
     }
 
@@ -158,12 +194,13 @@ impl Transaction {
     pub fn start_statement(&self) {
         let mut state = self.state();
         state.writes.publish();
-        state.expected_catalog = None;
+        (state.expected_catalog, state.is_point_access) = (None, false);
         if state.isolation == Isolation::ReadCommitted {
-            state.position.snapshot = 0;
+            state.snapshot = 0;
             // A transaction that has only read can continue after a failover.
-            if !state.is_registered && !state.used_sequence {
-                state.position.epoch = 0;
+            state.others.retain(|_, branch| branch.needs_release);
+            if !state.home.is_registered && !state.used_sequence {
+                state.home.epoch = 0;
             }
         }
     }
@@ -172,8 +209,8 @@ impl Transaction {
     pub fn release_snapshot(&self) {
         let mut state = self.state();
         if state.isolation == Isolation::ReadCommitted {
-            (state.position.snapshot, state.expected_catalog) = (0, None);
-            self.0.database.unpin(state.position.transaction);
+            (state.snapshot, state.expected_catalog) = (0, None);
+            self.0.database.unpin(state.number);
         }
     }
 
@@ -192,7 +229,11 @@ impl Transaction {
     /// Takes the guards and checks the catalog version, unless a request has already done so.
     pub async fn finish_statement(&self) -> Result<()> {
         self.take_guards().await?;
-        if self.state().expected_catalog.is_some() {
+        let needs_check = {
+            let state = self.state();
+            state.expected_catalog.is_some() && !(state.is_point_access && state.is_catalog_checked)
+        };
+        if needs_check {
             self.take_snapshot().await?;
         }
         self.state().check_catalog()
@@ -200,7 +241,16 @@ impl Transaction {
 
     /// Makes the statement's requests fail, as [`is_stale_catalog`] recognizes, unless the snapshot has this catalog version.
     pub fn expect_catalog(&self, version: u64) {
-        self.state().expected_catalog = Some(version);
+        let mut state = self.state();
+        (state.expected_catalog, state.is_catalog_checked) = (Some(version), false);
+    }
+
+    /// Declares that the statement reads at most one key in [`View::Statement`]. At READ COMMITTED it then needs no timestamp, and
+    /// each request reads the newest data of its store.
+    #[doc(hidden)]
+    pub fn expect_point_access(&self) {
+        let mut state = self.state();
+        state.is_point_access = state.isolation == Isolation::ReadCommitted;
     }
 
     /// The revision of the snapshot's last commit that called [`Transaction::change_catalog`], or zero. Clears the expectation.
@@ -277,22 +327,56 @@ impl Transaction {
     }
 
     async fn take_snapshot(&self) -> Result<()> {
-        if self.state().position.snapshot == 0 {
-            Box::pin(self.request("SQL.GET", &Args::default().flag(false), Delivery::Immediate)).await?;
+        if self.state().snapshot == 0 {
+            Box::pin(self.request_home("SQL.GET", &Args::default().flag(false), Delivery::Immediate)).await?;
         }
         Ok(())
     }
 
+    fn position_in(&self, place: Place) -> Position {
+        self.state().position_in(place)
+    }
+
+    /// How many of the first keys can share a request, and their store.
+    fn next_batch<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> (usize, Place) {
+        let database = &self.0.database;
+        let place = keys.next().map_or(Place::HOME, |key| database.place_of(key));
+        (1 + keys.take(BATCH_KEYS_MAX - 1).take_while(|key| database.place_of(key) == place).count(), place)
+    }
+
     /// Sends a command at the snapshot, which it takes if there is none.
-    async fn request(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
-        let needs_snapshot = self.state().position.snapshot == 0;
+    async fn request(&self, place: Place, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
+        if place == Place::HOME {
+            return self.request_home(command, args, delivery).await;
+        }
+        let is_point_access = self.state().is_point_access;
+        Box::pin(self.request_other(place, command, args, delivery, !is_point_access)).await
+    }
+
+    async fn request_other(&self, place: Place, command: &str, args: &Args, delivery: Delivery, needs_snapshot: bool) -> Result<Reply> {
+        if needs_snapshot || self.state().expected_catalog.is_none() {
+            self.take_snapshot().await?;
+        }
+        let position = self.open_state()?.position_in(place);
+        let response = self.0.database.call(place, command, position, args, delivery).await?;
+        let mut state = self.open_state()?;
+        state.branch(place).epoch = response.position.epoch;
+        if state.snapshot == 0 && position.snapshot == 0 {
+            (state.catalog_version, state.is_catalog_checked) = (Some(response.catalog_version), true);
+        }
+        state.check_catalog().map(|()| response.result)
+    }
+
+    async fn request_home(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
+        let needs_snapshot = self.state().snapshot == 0;
         let _taking_snapshot = if needs_snapshot { Some(self.0.taking_snapshot.lock().await) } else { None };
-        let position = self.open_state()?.position;
-        let response = Box::pin(self.0.database.call(command, position, args, delivery)).await?;
+        let position = self.open_state()?.position_in(Place::HOME);
+        let response = Box::pin(self.0.database.call(Place::HOME, command, position, args, delivery)).await?;
         let mut state = self.open_state()?;
         // A late reply to a task of an earlier statement must not bring its snapshot back.
-        if state.position.snapshot == position.snapshot {
-            (state.position, state.catalog_version) = (response.position, Some(response.catalog_version));
+        if state.snapshot == position.snapshot {
+            (state.home.epoch, state.snapshot) = (response.position.epoch, response.position.snapshot);
+            state.catalog_version = Some(response.catalog_version);
         }
         state.check_catalog().map(|()| response.result)
     }
@@ -304,12 +388,15 @@ impl Transaction {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let State { position, needs_release, is_finished, .. } = *lock(&self.state);
-        if !is_finished {
-            self.database.end(position.transaction);
-            if needs_release && let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        let state = lock(&self.state);
+        if !state.is_finished {
+            self.database.end(state.number);
+            let positions = state.unreleased();
+            if !positions.is_empty()
+                && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            {
                 let database = self.database.clone();
-                runtime.spawn(async move { database.release(position, 0).await });
+                runtime.spawn(async move { database.release(positions, 0).await });
             }
         }
     }

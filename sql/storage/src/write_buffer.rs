@@ -5,7 +5,7 @@ use crate::moves::Move;
 use crate::parts::{self, PART_BYTES};
 use crate::range::{KEY_BYTES_MAX, whole_tables};
 use crate::resp::Args;
-use crate::{KeyRange, SortedRows, View};
+use crate::{KeyRange, Place, SortedRows, View};
 use bytes::Bytes;
 use sql_types::{Budget, Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ const DROP_BYTES_MAX: usize = 1 << 20;
 
 /// The prefix of the front end's catalog.
 const CATALOG: &[u8] = &[0; 4];
+/// The keys below this are the catalog and its log.
+const CATALOG_END: &[u8] = &[0, 0, 0, 3];
 
 /// `None` deletes the key.
 type Writes = BTreeMap<Bytes, Option<Bytes>>;
@@ -137,7 +139,7 @@ impl WriteBuffer {
 
     /// True for every buffer that needs more than one part.
     pub(crate) fn is_large(&self) -> bool {
-        self.bytes >= PART_BYTES / 2
+        self.bytes + WRITE_BYTES * self.schema_changes.len() >= PART_BYTES / 2
     }
 
     /// Records that a row is about to be written under a new key, from another one or from nowhere.
@@ -246,9 +248,46 @@ impl WriteBuffer {
         });
         let written = written.chain(self.loads.iter().map(|(range, _)| &range.start)).map(|key| (&key[..], &key[..]));
         // The engine keeps the catalog version under the empty key.
-        let catalog = self.schema_changes.iter().any(|change| matches!(change, Operation::ChangeCatalog)).then_some((&[][..], CATALOG));
+        let catalog = self.changes_catalog().then_some((&[][..], CATALOG));
         let ranges = self.dropped().chain(reads.iter().filter(|range| !range.end.starts_with(CATALOG)));
         whole_tables(written.chain(catalog).chain(ranges.map(|range| (&range.start[..], range.last_table()))))
+    }
+
+    pub(crate) fn changes_catalog(&self) -> bool {
+        self.schema_changes.iter().any(|change| matches!(change, Operation::ChangeCatalog))
+    }
+
+    /// Divides the writes among their stores. The catalog version also changes in `catalog_places`.
+    pub(crate) fn split(mut self, catalog_places: &[Place]) -> BTreeMap<Place, WriteBuffer> {
+        self.undo = None;
+        self.publish();
+        let mut all = BTreeMap::<Place, WriteBuffer>::new();
+        while let Some(place) = self.published.last_key_value().map(|(key, _)| Place::of(key)) {
+            let first = place.storage(0).to_be_bytes();
+            all.entry(place).or_default().published = self.published.split_off(if place == Place::HOME { &first[..0] } else { &first[..] });
+        }
+        self.loads.into_iter().for_each(|load| all.entry(Place::of(&load.0.start)).or_default().loads.push(load));
+        self.moves.into_iter().for_each(|moved| all.entry(Place::of(&moved.0)).or_default().moves.push(moved));
+        for change in self.schema_changes {
+            let place = if let Operation::DropRange(range) = &change { Place::of(&range.start) } else { Place::HOME };
+            all.entry(place).or_default().change_schema(change);
+        }
+        catalog_places.iter().for_each(|place| all.entry(*place).or_default().change_schema(Operation::ChangeCatalog));
+        all.values_mut().for_each(|own| (own.bytes, own.budget) = (self.bytes, self.budget.take()));
+        all
+    }
+
+    /// Removes the published changes to the catalog, if they fit in one part and other writes are left.
+    pub(crate) fn take_catalog_part(&mut self) -> Option<Args> {
+        let records = self.published.iter().take_while(|(key, _)| **key < CATALOG_END).map(|(key, value)| (&key[..], value.as_deref()));
+        let [part] =
+            Vec::from_iter(parts::encode(std::iter::empty(), records, &[Operation::ChangeCatalog], true).take(2)).try_into().ok()?;
+        let has_others = !self.loads.is_empty() || self.published.last_key_value().is_some_and(|(key, _)| *key >= CATALOG_END);
+        (has_others && self.changes_catalog()).then(|| {
+            self.published = self.published.split_off(CATALOG_END);
+            self.schema_changes.retain(|change| !matches!(change, Operation::ChangeCatalog));
+            part
+        })
     }
 
     /// Removes the hooks, and returns one. They are all the same.

@@ -27,6 +27,12 @@ pub(super) const TABLES: &[Declaration] = &[
             recomputations int8, last_error text",
         source: Source::Engine(|selection| Box::pin(continuous_views(selection.context))),
     },
+    Declaration {
+        oid: 12_099,
+        name: "pg_placement",
+        columns: "table_name text, group_name text, core int4, rows int8, bytes int8",
+        source: Source::Engine(|selection| Box::pin(selection.context.placement())),
+    },
 ];
 
 async fn continuous_views(context: &Context) -> Result<Vec<Row>> {

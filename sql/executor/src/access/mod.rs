@@ -8,11 +8,11 @@ mod condition;
 mod selectivity;
 mod terms;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use sql_planner::schema::Table;
+use sql_planner::schema::{Oid, Table};
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::{KeyRange, View};
 use sql_types::{Datum, Result, Type};
@@ -22,10 +22,11 @@ use self::choice::{Choice, Demand, Method};
 use self::condition::{Condition, Form, RowComparison};
 use crate::partitions::{position_in, translate};
 use crate::rules::{BoundIndex, Rules};
-use crate::{Context, layout};
+use crate::{Context, layout, leave_io_thread, lock};
 
 /// The most keys and ranges of a union. Beyond it, the table is scanned.
 const UNION_KEYS_MAX: usize = 1 << 20;
+const CACHED_PARTITIONS_MAX: usize = 256;
 
 /// How to find the rows of one table that pass a filter.
 pub(crate) struct AccessPath {
@@ -38,6 +39,8 @@ pub(crate) struct AccessPath {
     /// Enough unless the keys are not exact.
     pub(crate) needs: Needs,
     choice: Choice,
+    /// The paths through the partitions that executions have chosen.
+    partitions: Mutex<BTreeMap<Oid, Arc<AccessPath>>>,
 }
 
 /// What is needed of each row that a secondary index finds.
@@ -94,7 +97,7 @@ impl AccessPath {
         };
         columns.extend(filter.iter().flat_map(Expr::columns));
         let wanted = (0..=rules.table.key_position()).map(|position| columns.contains(&position)).collect();
-        Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, needs, choice }
+        Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, needs, choice, partitions: Mutex::default() }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -179,8 +182,15 @@ impl AccessPath {
             let value = condition.value(context).await?;
             conditions.push((comparison, if form == Form::List { value.as_array().unwrap_or_default().to_vec() } else { vec![value] }));
         }
+        let candidates = partitions.candidates(&conditions);
+        if let [only] = candidates[..]
+            && let Some(path) = lock(&self.partitions).get(&only)
+        {
+            return Ok(vec![path.clone()]);
+        }
+        leave_io_thread().await;
         let catalog = context.planning_catalog();
-        let paths = partitions.candidates(&conditions).into_iter().map(|oid| {
+        let paths = candidates.into_iter().map(|oid| {
             let rules = catalog.rules(oid)?;
             let filter = self.filter.clone().map(|filter| translate(filter, self.table(), &rules.table));
             let columns: Vec<_> = (0..self.wanted.len())
@@ -189,7 +199,21 @@ impl AccessPath {
                 .collect();
             Ok(Arc::new(Self::new(rules, filter, columns)))
         });
-        paths.collect()
+        let (paths, mut cached) = (paths.collect::<Result<Vec<_>>>()?, lock(&self.partitions));
+        if let ([only], ..CACHED_PARTITIONS_MAX) = (&paths[..], cached.len()) {
+            cached.insert(only.table().oid, only.clone());
+        }
+        Ok(paths)
+    }
+
+    /// This path, or that through the only partition that it reads, if it is a lookup by primary key.
+    pub(crate) async fn point_lookup(self: &Arc<Self>, context: &Context) -> Result<Option<Arc<Self>>> {
+        let mut path = self.clone();
+        while path.rules.partitions.is_some() {
+            let Ok([only]) = <[_; 1]>::try_from(Box::pin(path.partitions(context)).await?) else { return Ok(None) };
+            path = only;
+        }
+        Ok(path.is_primary_key_lookup().then_some(path))
     }
 
     /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole statement.

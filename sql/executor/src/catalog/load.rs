@@ -12,7 +12,7 @@ use sql_types::Result;
 use super::log::RecordId;
 use super::{Catalog, PUBLIC_SCHEMA};
 use crate::QueryEngine;
-use crate::layout::{self, FORMAT_VERSION, record};
+use crate::layout::{self, record};
 use crate::stored::{self, Relations};
 
 /// `None` stands for a record that does not exist.
@@ -87,7 +87,7 @@ impl Catalog {
             (record::FORMAT, None) => {}
             (record::FORMAT, Some(value)) => {
                 let format: u32 = layout::decode_record(value)?;
-                let is_known = (layout::FIRST_FORMAT..=FORMAT_VERSION).contains(&format);
+                let is_known = (layout::FIRST_FORMAT..=layout::DISTRIBUTED_FORMAT).contains(&format);
                 ensure!(is_known, FEATURE_NOT_SUPPORTED, "SQL storage format {format} needs a newer corewheel-sql");
             }
             (record::SCHEMA, None) => self.remove_schema(oid),

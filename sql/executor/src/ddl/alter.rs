@@ -154,7 +154,7 @@ impl Editor {
                 let (partition, _) = self.owned(name, &[ObjectKind::Table])?;
                 self.require_no_pending_checks(&partition)?;
                 match bound {
-                    Some(bound) => self.attach(oid, partition.oid, bound).await?,
+                    Some(bound) => self.attach(oid, partition.oid, bound, false).await?,
                     None => self.detach(&table, &partition).await?,
                 }
             }

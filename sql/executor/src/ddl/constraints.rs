@@ -188,11 +188,6 @@ impl Editor {
             INVALID_TABLE_DEFINITION,
             "a foreign key cannot join a temporary and a permanent table"
         );
-        ensure!(
-            !self.catalog().objects().is_partitioned(parent.oid),
-            FEATURE_NOT_SUPPORTED,
-            "a foreign key to a partitioned table is not supported"
-        );
 
         let columns = match parent.primary_key().and_then(Index::columns) {
             _ if !columns.is_empty() => column_positions(&parent, columns)?,

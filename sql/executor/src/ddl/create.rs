@@ -95,9 +95,13 @@ impl Editor {
     }
 
     async fn create_table(&mut self, mut table: Table, definition: &TableDefinition) -> Result<()> {
-        let (oid, TableDefinition { elements, constraints, on_commit, partitioning, partition_of }) = (table.oid, definition);
+        let (oid, TableDefinition { elements, constraints, on_commit, partitioning, partition_of, splits }) = (table.oid, definition);
         let parent = partition_of.as_ref().map(|(name, _)| self.partitioned_table(name)).transpose()?;
-        if let Some(parent) = &parent {
+        let mut split = None;
+        if let Some((parent, (_, bound))) = parent.as_ref().zip(partition_of.as_ref()) {
+            if *splits {
+                split = Some((parent.oid, Box::pin(self.begin_split(parent, bound)).await?));
+            }
             table.columns = parent.visible_columns().map(|(_, column)| column.clone()).collect();
             table.columns = table.columns.iter().map(|column| inherited_column(parent, column, &table)).collect();
         }
@@ -123,7 +127,12 @@ impl Editor {
             self.set_partition_key(oid, spec).await?;
         }
         if let Some((parent, (_, bound))) = parent.zip(partition_of.as_ref()) {
-            Box::pin(self.attach(parent.oid, oid, bound)).await?;
+            Box::pin(self.attach(parent.oid, oid, bound, *splits)).await?;
+        } else {
+            Box::pin(self.place(oid)).await?;
+        }
+        if let Some((parent, donor)) = split {
+            Box::pin(self.finish_split(parent, donor)).await?;
         }
         for template in &templates {
             self.copy_constraints(oid, template).await?;
@@ -161,6 +170,7 @@ impl Editor {
             add_result_columns(&mut table, &definition.columns, &bound.columns)?;
             self.save(table).await?;
             self.update_options(oid, |options| options.on_commit = definition.on_commit).await?;
+            Box::pin(self.place(oid)).await?;
             return if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) };
         }
         let (query, columns) = define_view(&definition.query, &*context, &*context)?;

@@ -49,6 +49,13 @@ impl Editor {
         for (table, index) in self.indexes_of_extension(oid)?.into_iter().filter(|(table, _)| !going.contains(&table.oid)) {
             self.remove_use(&table, Use::Index(index), &described, cascade).await?;
         }
+        let whole = self.parent(oid).filter(|parent| !going.contains(parent));
+        for (child, constraint, _) in whole.map(|parent| catalog.references_into(parent)).unwrap_or_default() {
+            if !catalog.objects().ancestors(child.oid).any(|ancestor| going.contains(&ancestor)) {
+                self.cascade_to(&format!("constraint {} on {}", constraint.name, self.describe(child.oid)), &described, cascade)?;
+                self.update(child.oid, |table| table.constraints.retain(|own| own.oid != constraint.oid)).await?;
+            }
+        }
         for table in catalog.tables_with(&Property::Uses(oid)) {
             let (found, is_read) = (
                 uses(table, oid),

@@ -105,12 +105,16 @@ impl Editor {
     }
 
     /// An invalid index is left empty.
-    pub(super) async fn add_index(&mut self, mut table: Table, index: Index, options: IndexOptions) -> Result<()> {
+    pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index, options: IndexOptions) -> Result<()> {
         if let Some((_, keys)) = &self.options(table.oid).partitioning {
             ensure!(options.exclusion.is_empty(), FEATURE_NOT_SUPPORTED, "exclusion constraints are not supported on partitioned tables");
             let is_covered = !(index.unique || options.deferral.is_some())
                 || keys.iter().all(|key| key.column().is_some() && index.keys.iter().any(|own| own.value == key.value));
             ensure!(is_covered, FEATURE_NOT_SUPPORTED, "unique constraint on partitioned table must include all partitioning columns");
+        }
+        let store = sql_storage::Place::of_storage(table.storage);
+        if store != sql_storage::Place::HOME && !index.primary {
+            index.storage = self.new_storage_in(store).await?;
         }
         let (oid, added, is_exclusion) = (table.oid, index.oid, !options.exclusion.is_empty());
         if options != IndexOptions::default() {

@@ -108,7 +108,7 @@ impl Editor {
     /// Locks a relation or schema for changing it. This waits for the transactions that have written to it or depend on it.
     pub(super) async fn lock(&mut self, oid: Oid) -> Result<()> {
         if self.footprint.changed.insert(oid) {
-            self.lock_keys(&[layout::catalog_key(record::TABLE, oid)], LockMode::Update).await?;
+            self.lock_keys(&self.catalog().lock_keys(oid), LockMode::Update).await?;
         }
         Ok(())
     }

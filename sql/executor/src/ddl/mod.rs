@@ -18,11 +18,13 @@ mod like;
 mod locks;
 mod objects;
 mod partitions;
+mod placement;
 mod policies;
 mod proofs;
 mod roles;
 mod routines;
 mod sequences;
+mod split;
 mod storage;
 mod temporary;
 mod triggers;
@@ -48,7 +50,7 @@ const OBJECTS_MAX: usize = 50_000;
 
 /// Gives `scope` the changed catalog. Returns the number of rows if the statement created a relation from a query.
 pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Result<Option<u64>> {
-    let is_write = !matches!(ddl, Ddl::Maintain { analyze: false, .. });
+    let is_write = !matches!(ddl, Ddl::Maintain { analyze: false, .. } | Ddl::Pin(..));
     if is_write {
         scope.context().require_writable(command)?;
     }
@@ -89,6 +91,7 @@ impl Editor {
             Ddl::Drop { kind, names, if_exists, cascade } => self.drop_objects(*kind, names, *if_exists, *cascade).await?,
             Ddl::Truncate { names, restart_identity, cascade } => self.truncate(names, *restart_identity, *cascade).await?,
             Ddl::Refresh { name, with_data } => self.refresh(name, *with_data).await?,
+            Ddl::Pin(name, group) => Box::pin(self.pin(self.owned(name, &[ObjectKind::Table])?.0.oid, group.as_deref())).await?,
             Ddl::Grant(grant) => self.grant(grant).await?,
             Ddl::Comment { kind, name, column, text } => self.comment(*kind, name, column.as_deref(), text.clone()).await?,
             Ddl::Maintain { names, analyze } => self.maintain(names, *analyze).await?,
@@ -124,6 +127,7 @@ impl Editor {
         }
 
         self.transaction().put(layout::catalog_key(record::TABLE, table.oid), self.context.relations().encode(&mut table)?)?;
+        self.mirror(&table, true)?;
         let oid = table.oid;
         self.change_catalog(|catalog| catalog.put_table(Arc::new(table)));
         self.check_type_sizes(oid)

@@ -90,7 +90,8 @@ impl Editor {
         Ok(table)
     }
 
-    pub(super) async fn attach(&mut self, parent: Oid, oid: Oid, spec: &ast::PartitionBoundSpec) -> Result<()> {
+    /// After a split, the default partition has no rows within the bounds.
+    pub(super) async fn attach(&mut self, parent: Oid, oid: Oid, spec: &ast::PartitionBoundSpec, is_split: bool) -> Result<()> {
         let catalog = self.catalog();
         let (objects, parent, table) = (catalog.objects(), catalog.require(parent)?, catalog.require(oid)?);
         ensure!(self.parent(oid).is_none(), WRONG_OBJECT_TYPE, "\"{}\" is already a partition", table.name);
@@ -118,7 +119,7 @@ impl Editor {
                 "partition \"{}\" would overlap partition \"{name}\"",
                 table.name
             );
-            if matches!(other, PartitionBound::Default) {
+            if matches!(other, PartitionBound::Default) && !is_split {
                 affected.extend(catalog.family(sibling));
             }
         }
@@ -129,6 +130,7 @@ impl Editor {
             self.validate(member, None).await?;
         }
         for member in catalog.family(oid) {
+            Box::pin(self.place(member)).await?;
             self.inherit(parent.oid, member, &|_| true).await?;
         }
         Ok(())
@@ -142,7 +144,12 @@ impl Editor {
             table.name,
             parent.name
         );
-        self.update_options(table.oid, |options| options.partition_of = None).await
+        self.update_options(table.oid, |options| options.partition_of = None).await?;
+        let catalog = self.catalog();
+        for (child, constraint, _) in catalog.references_into(parent.oid).into_iter().filter(|(_, constraint, _)| constraint.validated) {
+            self.validate(child.oid, Some(&constraint.name)).await?;
+        }
+        Ok(())
     }
 
     /// Gives a partition the `selected` indexes and constraints of an ancestor that it lacks.
@@ -213,7 +220,7 @@ impl Editor {
         Ok(())
     }
 
-    fn bound(&self, parent: &Table, spec: &ast::PartitionBoundSpec) -> Result<PartitionBound> {
+    pub(super) fn bound(&self, parent: &Table, spec: &ast::PartitionBoundSpec) -> Result<PartitionBound> {
         let Some((strategy, keys)) = &self.options(parent.oid).partitioning else {
             bail!(INVALID_OBJECT_DEFINITION, "table \"{}\" is not partitioned", parent.name)
         };
@@ -278,7 +285,7 @@ impl Editor {
     }
 }
 
-fn conflicts(a: &PartitionBound, b: &PartitionBound) -> bool {
+pub(super) fn conflicts(a: &PartitionBound, b: &PartitionBound) -> bool {
     match (a, b) {
         (PartitionBound::Default, PartitionBound::Default) => true,
         (PartitionBound::List(a), PartitionBound::List(b)) => !BTreeSet::from_iter(a).is_disjoint(&BTreeSet::from_iter(b)),

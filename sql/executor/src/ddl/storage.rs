@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sql_planner::Expr;
 use sql_planner::objects::Event;
 use sql_planner::schema::{Oid, Privilege, Table};
-use sql_storage::Isolation;
+use sql_storage::{Isolation, Place};
 use sql_types::{Result, sqlstate};
 
 use super::Editor;
@@ -37,29 +37,39 @@ impl Editor {
                 secondary.chain([table.storage]).for_each(|storage| self.transaction().drop_range(layout::range(storage)));
             }
         }
+        self.mirror(table, false)?;
         self.context.free_continuous(table)
     }
 
     /// Saves a relation with new, empty storage.
-    pub(super) async fn replace_storage(&mut self, mut table: Table) -> Result<()> {
+    pub(super) async fn replace_storage(&mut self, table: Table) -> Result<()> {
+        self.replace_storage_in(Place::of_storage(table.storage), table).await
+    }
+
+    pub(super) async fn replace_storage_in(&mut self, place: Place, mut table: Table) -> Result<()> {
         self.free_storage(&table)?;
-        table.storage = self.new_storage().await?;
+        table.storage = self.new_storage_in(place).await?;
         for index in &mut table.indexes {
-            index.storage = if index.primary { table.storage } else { self.new_storage().await? };
+            index.storage = if index.primary { table.storage } else { self.new_storage_in(place).await? };
         }
         self.save(table).await
     }
 
     /// Saves a new definition and copies the rows into new storage.
     pub(super) async fn rewrite(&mut self, table: Table, transform: Transform) -> Result<()> {
+        self.rewrite_in(Place::of_storage(table.storage), table, transform).await
+    }
+
+    pub(super) async fn rewrite_in(&mut self, place: Place, table: Table, transform: Transform) -> Result<()> {
         let (oid, width) = (table.oid, table.columns.len());
         let mut cursor = self.scan(oid).await?;
         let mut next = cursor.next(&self.context).await?;
         // An older snapshot may still have rows in the previous format.
-        if next.as_ref().is_none_or(Vec::is_empty) && self.transaction().isolation() == Isolation::ReadCommitted {
+        let is_empty = next.as_ref().is_none_or(Vec::is_empty) && self.transaction().isolation() == Isolation::ReadCommitted;
+        if is_empty && place == Place::of_storage(table.storage) {
             return self.save(table).await;
         }
-        self.replace_storage(table).await?;
+        self.replace_storage_in(place, table).await?;
         let rules = self.catalog().rules(oid)?;
         while let Some(mut rows) = next {
             match &transform {
@@ -128,7 +138,7 @@ impl Editor {
             ensure!(ObjectKind::of(&table) == ObjectKind::Table, WRONG_OBJECT_TYPE, "\"{}\" is not a table", table.name);
             self.context.require_privilege(&table, &[Privilege::Truncate])?;
             let family = catalog.family(table.oid);
-            for (child, ..) in family.iter().flat_map(|member| catalog.references_to(*member)) {
+            for (child, ..) in family.iter().flat_map(|member| catalog.references_into(*member)) {
                 if !included.contains(&child.oid) {
                     included.extend(catalog.family(child.oid));
                     ensure!(cascade, FEATURE_NOT_SUPPORTED, "cannot truncate a table referenced by a foreign key of \"{}\"", child.name);

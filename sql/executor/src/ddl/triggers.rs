@@ -99,7 +99,7 @@ impl Editor {
             }
             self.save_object(object).await?;
         }
-        if with_keys && (state != 'D' || table.foreign_keys().next().is_some() || !catalog.references_to(table.oid).is_empty()) {
+        if with_keys && (state != 'D' || table.foreign_keys().next().is_some() || !catalog.references_into(table.oid).is_empty()) {
             ensure!(
                 state != 'D' || self.context.is_superuser(),
                 INSUFFICIENT_PRIVILEGE,

@@ -4,6 +4,7 @@
 //! constraint, a value is a violation if a child row has it and no parent row does. Checks read the newest committed data, and the locks
 //! described in [`super::writer`] keep their results true until commit.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -19,9 +20,10 @@ use super::deferred::{Pending, Work, verify_written};
 use super::writer::Change;
 use super::{Returning, Target, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
+use crate::partitions::position_in;
 use crate::rules::{Rules, format_values, index_key};
 use crate::scan::{Cursor, project};
-use crate::{Catalog, Context, Row, layout, leave_io_thread};
+use crate::{Catalog, Context, Row, inherited_index, layout, leave_io_thread};
 
 /// A foreign key with both of its tables.
 pub(crate) struct Link {
@@ -35,6 +37,9 @@ pub(crate) struct Link {
     /// For each part of the parent's index, its position in a key value.
     index_order: Vec<usize>,
 }
+
+/// The index entries that some values reference, and the tables of those that are not rows themselves.
+type ParentKeys = (Vec<Bytes>, Vec<Option<Arc<Table>>>);
 
 /// Why key values need checking.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +91,8 @@ impl KeyChanges {
         if !self.is_enforced {
             return Ok(());
         }
-        let values = |columns| [&change.old, &change.new].map(|version| version.as_ref().map(|version| project(&version.row, columns)));
+        let values =
+            |columns: &[usize]| [&change.old, &change.new].map(|version| version.as_ref().map(|version| project(&version.row, columns)));
         for (position, link) in self.rules.outgoing.iter().enumerate() {
             // A row that moves in the table or in an index could escape the scan of a transaction that is removing its parent.
             let has_moved = change.has_moved()
@@ -104,7 +110,7 @@ impl KeyChanges {
             }
         }
         for (position, link) in self.rules.incoming.iter().enumerate() {
-            if let [Some(old), new] = values(&link.key.columns)
+            if let [Some(old), new] = values(&link.columns_in(&self.rules.table))
                 && new.as_ref().is_none_or(|new| !is_identical(new, &old))
                 && !old.iter().any(Datum::is_null)
             {
@@ -114,6 +120,24 @@ impl KeyChanges {
         }
         Ok(())
     }
+
+    /// Turns a recorded deletion into an update, for the foreign keys that also reference the row's new partition.
+    pub(super) fn record_move(&mut self, old: &[Datum], new: &[Datum], to: &Rules, catalog: &Catalog) {
+        for (position, removed) in &mut self.removed {
+            let link = &self.rules.incoming[*position];
+            if catalog.objects().ancestors(to.table.oid).any(|oid| oid == link.parent.oid) {
+                let columns = link.columns_in(&self.rules.table);
+                removed.entry(project(old, &columns)).and_modify(|replacement| *replacement = Some(project(new, &columns)));
+            }
+        }
+    }
+}
+
+/// A row that has only these columns.
+fn sparse_row(table: &Table, positions: &[usize], value: &[Datum]) -> Row {
+    let mut row = vec![Datum::Null; table.key_position() + 1];
+    positions.iter().zip(value).for_each(|(position, value)| row[*position] = value.clone());
+    row
 }
 
 /// Stricter than equality, so that a change from 1.0 to 1.00 cascades.
@@ -143,8 +167,12 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
                 verify_written(context, &rules, index, &keys).await?;
             }
         }
-        for (position, changed) in removed {
+        for (position, mut changed) in removed {
             let link = &rules.incoming[position];
+            link.keep_possible(context, &mut changed)?;
+            if changed.is_empty() {
+                continue;
+            }
             context.guard(link.child.oid);
             let (deleted, updated): (BTreeMap<_, _>, BTreeMap<_, _>) = changed.into_iter().partition(|(_, new)| new.is_none());
             for (action, replacements) in
@@ -195,7 +223,7 @@ impl Link {
     /// Checks existing child rows during DDL, which has locked both tables.
     pub(crate) async fn validate(&self, context: &Context, rows: &[Row]) -> Result<()> {
         let values: BTreeSet<_> = rows.iter().map(|row| project(row, &self.columns)).filter(|value| self.needs_parent(value)).collect();
-        let parents = context.transaction().get(&self.parent_keys(&values), View::Latest).await?;
+        let parents = context.transaction().get(&self.parent_keys(context, &values)?.0, View::Latest).await?;
         let orphan = values.iter().zip(parents).find(|(_, parent)| parent.is_none());
         orphan.map_or(Ok(()), |(value, _)| Err(self.violation(context, Event::Referenced, value)))
     }
@@ -205,21 +233,61 @@ impl Link {
         if self.key.match_full { !value.iter().all(Datum::is_null) } else { !value.iter().any(Datum::is_null) }
     }
 
-    fn parent_keys(&self, values: &BTreeSet<Row>) -> Vec<Bytes> {
-        let (index, options) = &self.index;
-        values.iter().map(|value| index_key(index, options, self.index_order.iter().map(|part| &value[*part])).into()).collect()
+    /// The referenced columns in the parent or one of its partitions.
+    fn columns_in(&self, table: &Table) -> Cow<'_, [usize]> {
+        let moved = self.key.columns.iter().map(|position| position_in(table, &self.parent, *position));
+        if table.oid == self.parent.oid { Cow::Borrowed(&self.key.columns) } else { moved.collect() }
+    }
+
+    /// Drops the values that are outside the bounds of the child, if it is a partition by the foreign key's columns.
+    fn keep_possible(&self, context: &Context, values: &mut BTreeMap<Row, Option<Row>>) -> Result<()> {
+        let (catalog, mut is_bounded) = (context.catalog(), None);
+        for ancestor in catalog.objects().ancestors(self.child.oid).skip(1).filter_map(|oid| catalog.table(oid)) {
+            let mut keys = catalog.objects().options(ancestor.oid).partitioning.iter().flat_map(|(_, keys)| keys);
+            *is_bounded.get_or_insert(true) &=
+                keys.all(|key| key.column().is_some_and(|column| self.columns.contains(&position_in(&self.child, ancestor, column))));
+        }
+        if is_bounded == Some(true) {
+            let rules = catalog.rules(self.child.oid)?;
+            values.retain(|value, _| context.is_within_bounds(&rules, &sparse_row(&self.child, &self.columns, value)).unwrap_or(true));
+        }
+        Ok(())
+    }
+
+    fn parent_keys(&self, context: &Context, values: &BTreeSet<Row>) -> Result<ParentKeys> {
+        let catalog = context.catalog();
+        let partitioned = catalog.objects().is_partitioned(self.parent.oid).then(|| catalog.rules(self.parent.oid)).transpose()?;
+        let entries = values.iter().map(|value| {
+            let entry = |table: &Arc<Table>, index: &Index, options: &IndexOptions| {
+                (
+                    index_key(index, options, self.index_order.iter().map(|part| &value[*part])).into(),
+                    (!index.primary).then(|| table.clone()),
+                )
+            };
+            // A value that no partition takes is looked up in the parent, which has no rows.
+            let routed =
+                partitioned.clone().and_then(|rules| context.route(rules, sparse_row(&self.parent, &self.key.columns, value)).ok());
+            let Some((holder, _)) = routed else { return Ok(entry(&self.parent, &self.index.0, &self.index.1)) };
+            let index = inherited_index(catalog, &self.parent, &self.index.0, &holder.table);
+            let index = index.ok_or_else(|| error!(INVALID_FOREIGN_KEY, "partition \"{}\" lacks the referenced key", holder.table.name))?;
+            context.guard_through(&self.parent, &holder.table);
+            let options = catalog.objects().index_options(holder.table.oid, index.oid);
+            Ok(entry(&holder.table, index, &options))
+        });
+        entries.collect()
     }
 
     pub(super) async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
-        let transaction = context.transaction();
-        if event == Event::Referenced && !self.index.0.primary {
+        let (transaction, (keys, tables)) = (context.transaction(), self.parent_keys(context, &values)?);
+        if event == Event::Referenced && tables.iter().any(Option::is_some) {
             // FOR UPDATE locks only the parent's row, not its index entries.
-            let entries = transaction.get(&self.parent_keys(&values), View::Latest).await?;
-            let rows: Vec<_> = entries.iter().flatten().map(|entry| layout::referenced_key(&self.parent, entry)).collect();
+            let entries = transaction.get(&keys, View::Latest).await?;
+            let rows: Vec<_> =
+                tables.iter().zip(entries).filter_map(|(table, entry)| Some(layout::referenced_key(table.as_ref()?, &entry?))).collect();
             transaction.lock_keys(&rows, LockMode::KeyShare, LockWait::Block).await?;
         }
         if event != Event::Restricted {
-            let parents = transaction.lock_keys(&self.parent_keys(&values), LockMode::KeyShare, LockWait::Block).await?;
+            let parents = transaction.lock_keys(&keys, LockMode::KeyShare, LockWait::Block).await?;
             if transaction.isolation() != Isolation::ReadCommitted && parents.iter().any(|parent| parent.changed && parent.value.is_none())
             {
                 return Err(concurrent_update());

@@ -69,7 +69,7 @@ impl Insert {
         let update = self.upsert.iter().flat_map(|(clause, _)| &clause.update);
         let update = update.flat_map(|update| update.assignments.iter().flat_map(|assignment| &assignment.value).chain(&update.filter));
         rows.len() <= 16
-            && self.rules.is_plain()
+            && self.rules.has_simple_writes()
             && self.checks.is_empty()
             && are_short(rows.iter().flatten().flatten().chain(update).chain(&self.returning).chain(self.rules.expressions()))
     }

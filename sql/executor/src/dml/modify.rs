@@ -61,9 +61,13 @@ impl Modify {
     pub(crate) fn is_short(&self) -> bool {
         let values = self.assignments.iter().flatten().flat_map(|assignment| &assignment.value);
         matches!(self.source, Source::Table(_))
-            && self.rules.is_plain()
+            && self.rules.has_simple_writes()
             && self.checks.is_empty()
             && are_short(values.chain(&self.filter).chain(&self.returning).chain(self.rules.expressions()))
+    }
+
+    pub(crate) fn path(&self) -> Option<&Arc<AccessPath>> {
+        if let Source::Table(path) = &self.source { Some(path) } else { None }
     }
 
     /// For `EXPLAIN`: the table, and how its rows are found.
@@ -83,6 +87,7 @@ impl Modify {
             (Target::new(context, self.rules.clone(), self.checks.clone(), &[event], assigned)?, Returning::new(context, &self.returning));
         if let Source::Table(path) = &self.source
             && self.rules.triggers.is_empty()
+            && !self.rules.is_row_wise
             && let Some(rows) = path.lock_directly(context, (self.lock_mode(), LockWait::Block)).await?
         {
             self.change(context, rows, &mut target, &mut returning).await?;

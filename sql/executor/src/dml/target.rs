@@ -17,7 +17,8 @@ use super::writer::Change;
 use super::{Returning, Writer};
 use crate::partitions::convert;
 use crate::rules::Rules;
-use crate::{Context, Row, layout, lock};
+use crate::short::are_short;
+use crate::{Context, Row, layout, leave_io_thread, lock};
 
 pub(super) struct Target {
     pub(super) context: Arc<Context>,
@@ -60,9 +61,17 @@ impl Target {
 
     pub(super) fn writer(&mut self, rules: &Arc<Rules>) -> &mut Writer {
         self.writers.entry(rules.table.oid).or_insert_with(|| {
-            self.context.guard(rules.table.oid);
+            self.context.guard_through(&self.rules.table, &rules.table);
             Writer::new(&self.context, rules.clone())
         })
+    }
+
+    /// A partition can have slower rules than the table that the statement names.
+    async fn enter(&self, holder: &Arc<Rules>) {
+        let is_known = Arc::ptr_eq(holder, &self.rules) || self.writers.contains_key(&holder.table.oid);
+        if !(is_known || (holder.has_simple_writes() && are_short(holder.expressions()))) {
+            leave_io_thread().await;
+        }
     }
 
     pub(super) fn has_checks(&self) -> bool {
@@ -90,6 +99,7 @@ impl Target {
         let is_batched = !self.rules.is_row_wise;
         for run in routed.chunk_by_mut(|a, b| is_batched && a.0.table.oid == b.0.table.oid) {
             let (rules, mut rows) = (run[0].0.clone(), Vec::from_iter(run.iter_mut().map(|(_, row)| std::mem::take(row))));
+            self.enter(&rules).await;
             if !is_batched && !self.context.fire_before(&rules, self.occasion(Event::Insert, None), Some(&mut rows[0]))? {
                 continue;
             } else if rules.table.view().is_some() {
@@ -128,6 +138,7 @@ impl Target {
         let (mut batch, mut batch_rules) = (Vec::with_capacity(edits.len()), self.rules.clone());
         for (old, new) in edits {
             let rules = self.holder_of(&old)?;
+            self.enter(&rules).await;
             if !batch.is_empty() && (rules.table.oid != batch_rules.table.oid || self.rules.is_row_wise) {
                 self.write(&batch_rules, std::mem::take(&mut batch), returning).await?;
             }
@@ -191,6 +202,7 @@ impl Target {
 
     /// An update that takes a row to another partition is a delete and an insert for the row triggers.
     async fn move_row(&mut self, from: &Arc<Rules>, old: Row, new: Row, returning: &mut Returning<'_>) -> Result<()> {
+        leave_io_thread().await;
         let (to, mut new) = self.context.route(self.rules.clone(), convert(new, &from.table, &self.rules.table))?;
         if !self.context.fire_before(from, self.occasion(Event::Delete, Some(&old)), None)? {
             return Ok(());
@@ -205,9 +217,11 @@ impl Target {
         self.writer(&to).claimed.clear();
         let added = self.writer(&to).insertions(vec![new], |_| true).await?;
         self.writer(&to).write(&added).await?;
+        let catalog = self.context.catalog().clone();
         for mut version in added.into_iter().filter_map(|change| change.new) {
             version.row[to.table.key_position()] = version.key[..].into();
             self.context.transaction().place_row(Some(&layout::row_key(&from.table, &old)?), &version.key);
+            self.writer(from).key_changes.record_move(&old, &convert(version.row.clone(), &to.table, &from.table), &to, &catalog);
             self.context.queue_after(&to, self.occasion(Event::Insert, None), Some(&version.row))?;
             let (old, new) = (convert(old.clone(), &from.table, &self.rules.table), convert(version.row, &to.table, &self.rules.table));
             self.check(Subject::Updated, &new).await?;

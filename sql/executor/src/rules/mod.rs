@@ -40,6 +40,8 @@ pub(crate) struct Rules {
     /// Whether a trigger of the table or of a partition runs before each row is written, and must see the rows before it.
     pub(crate) is_row_wise: bool,
     pub(crate) skips_foreign_keys: bool,
+    /// Whether its partition key and those of its ancestors are plain columns.
+    has_column_keys: bool,
     pub(crate) scan_methods: ScanMethods,
     /// The columns whose values must meet the constraints of a domain.
     constrained: Vec<usize>,
@@ -98,10 +100,11 @@ impl Rules {
         });
         // The partitions of a referencing table have copies of its foreign keys.
         let incoming = catalog
-            .references_to(table.oid)
+            .references_into(table.oid)
             .into_iter()
             .filter(|(child, ..)| !catalog.objects().is_partitioned(child.oid))
             .map(|(child, constraint, _)| Link::new(catalog, child, constraint));
+        let partitionings = catalog.objects().ancestors(table.oid).filter_map(|oid| catalog.objects().options(oid).partitioning.as_ref());
         Ok(Self {
             indexes: table
                 .indexes
@@ -117,6 +120,7 @@ impl Rules {
             triggers: BoundTrigger::compile_all(catalog, &table)?,
             is_row_wise: BoundTrigger::any_before_row(catalog, table.oid),
             skips_foreign_keys: options.skips_foreign_keys,
+            has_column_keys: partitionings.flat_map(|(_, keys)| keys).all(|key| key.column().is_some()),
             scan_methods: catalog.scan_methods,
             constrained: table.visible_columns().filter(|(_, column)| column.ty.has_domain()).map(|(position, _)| position).collect(),
             generated,
@@ -127,11 +131,12 @@ impl Rules {
 
     /// Whether writing a row evaluates nothing but [`Self::expressions`].
     pub(crate) fn is_plain(&self) -> bool {
-        self.triggers.is_empty()
-            && self.partitions.is_none()
-            && self.parent.is_none()
-            && self.constrained.is_empty()
-            && self.indexes.iter().all(BoundIndex::is_plain)
+        self.has_simple_writes() && self.partitions.is_none() && self.parent.is_none()
+    }
+
+    /// The same, but it may have partitions or be one.
+    pub(crate) fn has_simple_writes(&self) -> bool {
+        self.triggers.is_empty() && self.has_column_keys && self.constrained.is_empty() && self.indexes.iter().all(BoundIndex::is_plain)
     }
 
     /// The defaults, generated values, checks and index keys.

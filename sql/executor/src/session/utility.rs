@@ -10,7 +10,7 @@ use sql_types::{Result, Type, sqlstate};
 use super::{Fetched, Session, Source};
 use crate::context::restart;
 use crate::dml::verify_deferred;
-use crate::layout::{self, record};
+use crate::layout;
 use crate::notifications::Signal;
 use crate::scope::Scope;
 use crate::settings::canonical_name;
@@ -197,10 +197,11 @@ impl Scope {
             if mode != LockMode::KeyShare {
                 context.require_writable("LOCK TABLE")?;
             }
-            keys.extend(context.catalog().family(table.oid).into_iter().map(|oid| layout::catalog_key(record::TABLE, oid)));
+            keys.extend(context.catalog().family(table.oid).into_iter().flat_map(|oid| context.catalog().lock_keys(oid)));
         }
         let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
-        if locked.iter().any(|record| record.value.is_none()) { Err(restart()) } else { Ok(()) }
+        let mut records = keys.iter().zip(locked).filter(|(key, _)| key.starts_with(&layout::CATALOG.to_be_bytes()));
+        if records.any(|(_, record)| record.value.is_none()) { Err(restart()) } else { Ok(()) }
     }
 }
 

@@ -35,7 +35,10 @@ fn on_commit(name: &ast::RangeVar, action: &str) -> Result<Option<OnCommit>> {
     })
 }
 
-pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
+pub(super) fn table(mut table: ast::CreateStmt) -> Result<Ddl> {
+    let split = table.options.extract_if(.., |option| option.defname == "split").last();
+    let splits = split.map_or(Ok(false), |option| super::options::is_enabled(&option))?;
+    ensure!(!splits || table.partbound.is_some(), INVALID_TABLE_DEFINITION, "only a partition can be created with split");
     check_storage(&table.options, &table.access_method, &table.tablespacename)?;
     reject(&[(!table.inh_relations.is_empty() && table.partbound.is_none(), "INHERITS")])?;
     let (on_commit, partition_of) =
@@ -58,6 +61,7 @@ pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
             on_commit,
             partitioning: table.partspec,
             partition_of,
+            splits,
         })),
     )
 }

@@ -133,6 +133,12 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
 fn alteration(tree: Node) -> Result<Tagged> {
     let (kind, relation, other, if_exists, actions) = match tree {
         Node::AlterTableStmt(table) => {
+            if let ([only], "OBJECT_TABLE") = (&table.cmds[..], table.objtype.as_str())
+                && only.subtype == "AT_SetTableSpace"
+            {
+                let group = Some(only.name.clone()).filter(|name| name != "pg_default");
+                return Ok(Some((Ddl::Pin(Name::from(&table.relation), group), "ALTER TABLE")));
+            }
             let actions = table.cmds.into_iter().filter_map(|command| alter::action(command).transpose()).collect::<Result<_>>()?;
             (table.objtype, Some(table.relation), Node::None, table.missing_ok, actions)
         }

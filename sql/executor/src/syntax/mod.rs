@@ -140,7 +140,7 @@ mod tests {
             ("-- a rule\ncreate or replace rule r as on insert to t do nothing", "CREATE OR REPLACE RULE"),
             ("drop event trigger e", "DROP EVENT TRIGGER"),
             ("create table t (a int) inherits (u)", "INHERITS"),
-            ("alter table t set tablespace x", "ALTER ... SET TABLE SPACE"),
+            ("alter table t set access method x", "ALTER ... SET ACCESS METHOD"),
         ] {
             assert_eq!(parse(sql).err().unwrap().message, format!("{feature} is not supported"));
         }

@@ -155,6 +155,8 @@ impl fmt::Display for ObjectKind {
 }
 
 pub(crate) enum Ddl {
+    /// `SET TABLESPACE`, which names a group.
+    Pin(Name, Option<String>),
     CreateSchema {
         /// `None` for the name of the owner.
         name: Option<String>,
@@ -217,6 +219,8 @@ pub(crate) enum RelationDefinition {
 }
 
 pub(crate) struct TableDefinition {
+    /// Whether it takes its bounds and rows from another partition.
+    pub(crate) splits: bool,
     pub(crate) elements: Vec<TableElement>,
     pub(crate) constraints: Vec<ConstraintDefinition>,
     pub(crate) on_commit: Option<OnCommit>,

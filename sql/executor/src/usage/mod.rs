@@ -36,6 +36,7 @@ fn evict<K: Clone + Eq + Hash, V, W: Ord>(entries: &mut HashMap<K, V>, user: imp
 impl Context {
     /// Looks up a system table. The views of an extension exist while it is installed, in its schema as well as in `pg_catalog`.
     pub(crate) fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {
+        let (schema, name) = if (schema, name) == ("corewheel", "placement") { ("pg_catalog", "pg_placement") } else { (schema, name) };
         let is_member =
             name.starts_with(EXTENSION) && self.catalog().objects().extension(EXTENSION).is_some_and(|own| own.schema == schema);
         let schema = if is_member { "pg_catalog" } else { Some(schema).filter(|schema| is_system_schema(schema))? };

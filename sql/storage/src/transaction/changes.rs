@@ -2,12 +2,12 @@
 //!
 //! A revision that is stored in the same database stays valid across a failover, because a log that has it also has everything before it.
 
+use super::Transaction;
 use super::reads::unpack;
-use super::{BATCH_KEYS_MAX, Transaction};
-use crate::database::Position;
 use crate::link::Delivery;
 use crate::resp::{Args, Reply};
-use crate::{Database, KeyRange, View};
+use crate::store::Position;
+use crate::{Database, KeyRange, Place, View};
 use bytes::Bytes;
 use sql_types::Result;
 use std::collections::BTreeSet;
@@ -28,9 +28,9 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn changed_keys(&self, range: &KeyRange, other: RangeVersion) -> Result<(RangeVersion, Option<Vec<Bytes>>)> {
         self.take_guards().await?;
-        let (revision, keys) = self.changes_since(range, other.revision, CHANGED_BYTES_MAX).await?;
+        let (revision, _, keys) = self.list_changes(range, other.revision, CHANGED_BYTES_MAX).await?;
         self.state().note_read(View::Statement, || range.clone());
-        let version = RangeVersion { epoch: self.state().position.epoch, revision };
+        let version = RangeVersion { epoch: self.position_in(self.0.database.place_of(&range.start)).epoch, revision };
         Ok((version, keys.filter(|_| version.epoch == other.epoch).map(Vec::from_iter)))
     }
 }
@@ -49,41 +49,49 @@ impl Drop for HistoryPin {
 
 #[doc(hidden)]
 impl Transaction {
-    /// The revision of the snapshot.
+    /// The revision or timestamp of the snapshot.
     pub async fn revision(&self) -> Result<u64> {
-        self.take_snapshot().await.map(|()| self.state().position.snapshot)
+        self.take_snapshot().await.map(|()| self.state().snapshot)
     }
 
     /// The revision at which the snapshot reads a table's range, and the keys in it that changed after revision `since`.
     /// The keys are `None` if `since` is zero, if that history is gone, or if they take more than `bytes_max`.
+    /// The revision is zero if none has exactly the snapshot's contents, which happens while two-phase commits overtake each other.
     pub async fn changes_since(&self, range: &KeyRange, since: u64, bytes_max: usize) -> Result<(u64, Option<BTreeSet<Bytes>>)> {
-        let (mut keys, mut bytes, mut examined) = (BTreeSet::new(), 0, 0);
+        self.list_changes(range, since, bytes_max).await.map(|(revision, is_exact, keys)| (if is_exact { revision } else { 0 }, keys))
+    }
+
+    async fn list_changes(&self, range: &KeyRange, since: u64, bytes_max: usize) -> Result<(u64, bool, Option<BTreeSet<Bytes>>)> {
+        let (place, mut keys, mut bytes, mut examined) = (self.0.database.place_of(&range.start), BTreeSet::new(), 0, 0);
         loop {
             let args = Args::default().arg(&range.start).arg(&range.end).number(since).number(examined);
-            let [revision, packed, last] = self.request("SQL.CHANGES", &args, Delivery::Pipelined).await?.fields()?;
+            let mut fields = self.request(place, "SQL.CHANGES", &args, Delivery::Pipelined).await?.list()?;
+            let is_exact = fields.drain(fields.len().min(3)..).len() == 0;
+            let [revision, packed, last] = Reply::Array(fields).fields()?;
             let revision = revision.unsigned()?;
-            let Some(mut packed) = packed.optional(Reply::bytes)? else { return Ok((revision, None)) };
+            let Some(mut packed) = packed.optional(Reply::bytes)? else { return Ok((revision, is_exact, None)) };
             while !packed.is_empty() {
                 let key = unpack(&mut packed)?;
                 bytes += usize::from(keys.insert(Bytes::copy_from_slice(&key))) * (key.len() + KEY_OVERHEAD_BYTES);
             }
             match last.optional(Reply::unsigned)? {
                 Some(last) if bytes <= bytes_max => examined = last,
-                _ => return Ok((revision, (bytes <= bytes_max).then_some(keys))),
+                _ => return Ok((revision, is_exact, (bytes <= bytes_max).then_some(keys))),
             }
         }
     }
 
     /// The committed values of as many leading keys as fit in a reply, at a revision that [`Self::changes_since`] has returned.
     pub async fn get_at(&self, keys: &[Bytes], revision: u64) -> Result<Vec<Option<Bytes>>> {
-        let position = Position { transaction: 0, epoch: self.state().position.epoch, snapshot: revision };
-        let args = keys.iter().take(BATCH_KEYS_MAX).fold(Args::default().flag(false), |args, key| args.arg(key));
-        let values = self.0.database.call("SQL.GET", position, &args, Delivery::Pipelined).await?.result.list()?;
+        let (count, place) = self.next_batch(keys.iter());
+        let position = Position { transaction: 0, snapshot: revision, ..self.position_in(place) };
+        let args = keys.iter().take(count).fold(Args::default().flag(false), |args, key| args.arg(key));
+        let values = self.0.database.call(place, "SQL.GET", position, &args, Delivery::Pipelined).await?.result.list()?;
         values.into_iter().map(|value| value.optional(Reply::bytes)).collect()
     }
 
-    /// Keeps the history after a revision until the result is dropped, which can be after the transaction has ended.
-    pub fn pin_history(&self, revision: u64) -> Box<dyn Send + Sync> {
-        Box::new(HistoryPin(self.0.database.clone(), self.0.database.pin(revision)))
+    /// Keeps a table's history after a revision until the result is dropped, which can be after the transaction has ended.
+    pub fn pin_history(&self, storage: u32, revision: u64) -> Box<dyn Send + Sync> {
+        Box::new(HistoryPin(self.0.database.clone(), self.0.database.pin(Place::of_storage(storage), revision)))
     }
 }

@@ -1,10 +1,10 @@
 //! Savepoints, commit and rollback.
 
 use super::Transaction;
-use crate::database::Position;
+use crate::Place;
 use crate::link::{Delivery, serialization_failure};
-use crate::moves::{Move, compose};
 use crate::resp::Args;
+use crate::store::Position;
 use crate::write_buffer::{CommitHook, Mark, Operation, WriteBuffer};
 use sql_types::{Error, Result, sqlstate};
 use std::mem::take;
@@ -14,6 +14,9 @@ use std::time::Duration;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a commit that waits in its hook looks for a cancellation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Fails if the commit is cancelled.
+pub(super) type Check<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
 /// A point to roll back to, any number of times.
 #[derive(Clone, Copy, Debug)]
@@ -38,16 +41,17 @@ impl Transaction {
     }
 
     pub(super) async fn release_since(&self, savepoint: u64) -> Result<()> {
-        let position = {
+        let positions = {
             let mut state = self.state();
             state.held_guards.retain(|_, taken| *taken < savepoint);
-            if !state.needs_release {
+            let positions = state.unreleased();
+            if positions.is_empty() {
                 return Ok(());
             }
             state.unanswered_releases += 1;
-            state.position
+            positions
         };
-        let released = self.0.database.release(position, savepoint).await;
+        let released = self.0.database.release(positions, savepoint).await;
         released.map_err(|error| if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN { locks_in_doubt() } else { error })?;
         self.state().unanswered_releases -= 1;
         Ok(())
@@ -74,8 +78,7 @@ impl Transaction {
         let result = if !writes.is_empty() {
             Box::pin(self.write(writes, check)).await
         } else if self.state().used_sequence {
-            let position = self.state().position;
-            self.sync(position).await
+            self.sync(Place::HOME, self.position_in(Place::HOME)).await
         } else {
             Ok(())
         };
@@ -90,7 +93,7 @@ impl Transaction {
         self.state().writes.change_schema(Operation::BeforeCommit(hook));
     }
 
-    async fn run_hook(&self, hook: CommitHook, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
+    async fn run_hook(&self, hook: CommitHook, check: Check<'_>) -> Result<()> {
         let mut running = hook(self);
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, &mut running).await {
@@ -102,67 +105,23 @@ impl Transaction {
 
     /// Ends the transaction and releases its locks.
     pub async fn rollback(&self) {
-        let needs_release = {
+        let positions = {
             let mut state = self.state();
             state.writes = WriteBuffer::default();
-            self.0.database.end(state.position.transaction);
-            !std::mem::replace(&mut state.is_finished, true) && state.needs_release
+            self.0.database.end(state.number);
+            if std::mem::replace(&mut state.is_finished, true) { Vec::new() } else { state.unreleased() }
         };
-        if needs_release {
-            let position = self.state().position;
-            _ = Box::pin(tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(position, 0))).await;
+        if !positions.is_empty() {
+            _ = Box::pin(tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(positions, 0))).await;
         }
     }
 
-    async fn write(&self, mut writes: WriteBuffer, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
-        let database = &self.0.database;
-        let (stage, commit) = if writes.frees_memory() { ("SQL.FORCESTAGE", "SQL.FORCECOMMIT") } else { ("SQL.STAGE", "SQL.COMMIT") };
-        let (mut position, is_registered, reads) = {
-            let mut state = self.state();
-            if state.unanswered_releases > 0 {
-                return Err(locks_in_doubt());
-            }
-            state.needs_release = true;
-            (state.position, state.is_registered, state.reads.take())
-        };
-        let is_level_4 = database.is_level_4();
-        let tables = if is_level_4 && writes.is_large() { writes.tables(&reads) } else { Vec::new() };
-        let moves = writes.take_moves();
-        let (mut parts, mut staged) = (writes.parts(is_level_4), 0);
-        let mut last = parts.next().unwrap_or_default();
-        for next in parts {
-            check()?;
-            let args = Args::default().flag(is_registered).number(staged).append(&last);
-            database.call(stage, position, &args, Delivery::Exclusive).await?;
-            (last, staged) = (next, staged + 1);
-        }
-        let args = Args::default().flag(is_registered).number(staged).append(&last);
-        let args = reads.iter().fold(args, |args, range| args.arg("READ").arg(&range.start).arg(&range.end));
-        let args = tables.iter().filter(|_| staged > 0).fold(args, |args, range| args.arg("HOLD").arg(&range.start).arg(&range.end));
-        // The engine does not follow the rows of a large commit, and restarts the statements that waited for them.
-        let is_tracked = is_level_4 && (staged == 0 || moves.is_empty());
-        let report = |args: Args, (from, to): Move| args.arg("MOVE").arg(from).arg(to.unwrap_or_default());
-        let args = if is_tracked { compose(moves).fold(args, report).arg("TRACKED") } else { args };
-        while let validated @ 1.. = database.call(commit, position, &args, Delivery::AtMostOnce).await?.result.unsigned()? {
-            position.snapshot = validated;
-        }
-        self.state().needs_release = false;
-        if staged > 0 {
-            // It is committed, and whichever node leads next finishes applying it. The client's next statement must see it.
-            while let Err(error) = self.sync(Position { epoch: 0, ..position }).await {
-                tracing::warn!(%error, "waiting for a large commit to become visible");
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        }
-        Ok(())
-    }
-
-    async fn sync(&self, position: Position) -> Result<()> {
+    pub(super) async fn sync(&self, place: Place, position: Position) -> Result<()> {
         let position = Position { snapshot: 0, ..position };
-        Box::pin(self.0.database.call("SQL.SYNC", position, &Args::default(), Delivery::Exclusive)).await.map(drop)
+        Box::pin(self.0.database.call(place, "SQL.SYNC", position, &Args::default(), Delivery::Exclusive)).await.map(drop)
     }
 }
 
-fn locks_in_doubt() -> Error {
+pub(super) fn locks_in_doubt() -> Error {
     serialization_failure("a rollback to a savepoint was interrupted")
 }

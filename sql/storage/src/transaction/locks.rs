@@ -1,11 +1,11 @@
 //! Row and table locks. A lock request also reads its keys.
 
-use super::{BATCH_KEYS_MAX, Isolation, PIPELINED_KEYS_MAX, Transaction, View, stale_catalog};
-use crate::KeyRange;
+use super::{Isolation, PIPELINED_KEYS_MAX, Transaction, View, stale_catalog};
 use crate::link::{Delivery, serialization_failure};
 use crate::range::successor;
 use crate::resp::{Args, Reply, pack};
 use crate::write_buffer::check_key;
+use crate::{KeyRange, Place};
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -79,9 +79,18 @@ impl Transaction {
 
     /// Takes a `KeyShare` lock on a table's descriptor with the next request, which fails if the descriptor changed after the snapshot.
     pub fn guard(&self, key: Bytes) {
+        self.guard_in(Place::HOME, key);
+    }
+
+    /// Like [`Transaction::guard`], on the descriptor's [mirror](Place::mirror). DDL locks all mirrors, so one guard is enough, and a
+    /// second could deadlock with it. The last store named before the request applies.
+    #[doc(hidden)]
+    pub fn guard_in(&self, place: Place, key: Bytes) {
         let mut state = self.state();
-        if !state.held_guards.contains_key(&key) && !state.pending_guards.contains(&key) {
-            state.pending_guards.push(key);
+        if let Some((pending, _)) = state.pending_guards.iter_mut().find(|(_, pending)| *pending == key) {
+            *pending = place;
+        } else if !state.held_guards.contains_key(&key) {
+            state.pending_guards.push((place, key));
         }
     }
 
@@ -116,7 +125,7 @@ impl Transaction {
 
     /// Above READ COMMITTED, as in PostgreSQL, the snapshot is from before any wait for a row.
     async fn snapshot_before_waiting(&self) -> Result<()> {
-        if self.isolation() != Isolation::ReadCommitted && self.state().position.snapshot == 0 {
+        if self.isolation() != Isolation::ReadCommitted && self.state().snapshot == 0 {
             self.take_guards().await?;
             self.take_snapshot().await?;
         }
@@ -188,7 +197,8 @@ impl Transaction {
         let mut packed = Vec::new();
         keys.iter().try_for_each(|key| check_key(key).map(|()| pack(&mut packed, key)))?;
         let _locking = self.0.locking.lock().await;
-        Ok(packed.len() <= RUN_BYTES_MAX && self.lock_batch(&[("NOKEYUPDATE", "RUN", &packed.into())]).await? != [Reply::Null])
+        Ok(packed.len() <= RUN_BYTES_MAX
+            && self.lock_batch(self.0.database.place_of(keys[0]), &[("NOKEYUPDATE", "RUN", &packed.into())]).await? != [Reply::Null])
     }
 
     /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
@@ -197,7 +207,7 @@ impl Transaction {
         let locked = self.lock_keys(keys, mode, wait).await?;
         if !had_snapshot {
             let mut state = self.state();
-            (state.position.snapshot, state.catalog_version) = (0, None);
+            (state.snapshot, state.catalog_version) = (0, None);
         }
         Ok(locked)
     }
@@ -229,7 +239,8 @@ impl Transaction {
         let _locking = self.0.locking.lock().await;
         let guards = self.state().pending_guards.clone();
         let shared: Vec<usize> = (0..keys.len()).filter(|index| !self.state().is_known_empty(&keys[*index])).collect();
-        let mut wanted: Vec<_> = guards.iter().map(|key| ("KEYSHARE", "GUARD", key)).collect();
+        let mirrors = Vec::from_iter(guards.iter().map(|(place, key)| place.mirror(key)));
+        let mut wanted: Vec<_> = mirrors.iter().map(|key| ("KEYSHARE", "GUARD", key)).collect();
         wanted.extend(shared.iter().map(|&index| {
             let (mode, policy) = request(index);
             (["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize], policy, &keys[index])
@@ -237,15 +248,16 @@ impl Transaction {
         self.count_reads(shared.len());
         let mut replies = Vec::with_capacity(wanted.len());
         while replies.len() < wanted.len() {
-            replies.extend(self.lock_batch(&wanted[replies.len()..]).await?);
+            let (count, place) = self.next_batch(wanted[replies.len()..].iter().map(|(.., key)| *key));
+            replies.extend(self.lock_batch(place, &wanted[replies.len()..][..count]).await?);
         }
         let (mut replies, state) = (replies.into_iter().map(parse), &mut *self.state());
-        for (key, guard) in guards.into_iter().zip(&mut replies) {
+        for ((_, key), guard) in guards.into_iter().zip(&mut replies) {
             if guard?.0.changed {
                 let can_replan = state.isolation == Isolation::ReadCommitted;
                 return Err(if can_replan { stale_catalog() } else { serialization_failure("the table's definition changed") });
             }
-            state.pending_guards.retain(|pending| *pending != key);
+            state.pending_guards.retain(|(_, pending)| *pending != key);
             state.held_guards.insert(key, state.savepoints);
         }
         let mut results = vec![Answer::default(); keys.len()];
@@ -263,21 +275,29 @@ impl Transaction {
     }
 
     /// Returns the results for at least the first key.
-    async fn lock_batch(&self, wanted: &[(&str, &str, &Bytes)]) -> Result<Vec<Reply>> {
+    async fn lock_batch(&self, place: Place, wanted: &[(&str, &str, &Bytes)]) -> Result<Vec<Reply>> {
+        let has_only_guards = wanted.iter().all(|(_, policy, _)| *policy == "GUARD");
         let (args, limit) = {
             let mut state = self.state();
-            state.needs_release = true;
-            (Args::of(&[]).flag(state.is_registered).number(state.savepoints), state.lock_timeout)
+            state.branch(place).needs_release = true;
+            state.branch(place).has_locks |= !has_only_guards;
+            (Args::of(&[]).flag(state.branch(place).is_registered).number(state.savepoints), state.lock_timeout)
         };
-        let args = wanted.iter().take(BATCH_KEYS_MAX).fold(args, |args, (mode, wait, key)| args.arg(mode).arg(wait).arg(key));
+        let args = wanted.iter().fold(args, |args, (mode, wait, key)| args.arg(mode).arg(wait).arg(key));
         let delivery = if wanted.len() <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
-        let request = || self.request("SQL.LOCK", &args, delivery);
+        let request = || async {
+            // The snapshot must not be older than the wait for a table.
+            if has_only_guards && place != Place::HOME {
+                return Box::pin(self.request_other(place, "SQL.LOCK", &args, delivery, false)).await;
+            }
+            self.request(place, "SQL.LOCK", &args, delivery).await
+        };
         let timed_out = |_| Error::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
         let reply = match limit {
             Some(limit) => Box::pin(tokio::time::timeout(limit, request())).await.map_err(timed_out)?,
             None => request().await,
         }?;
-        self.state().is_registered = true;
+        self.state().branch(place).is_registered = true;
         reply.list()
     }
 }

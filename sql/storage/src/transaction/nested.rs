@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use sql_types::Result;
 
-use super::{BATCH_KEYS_MAX, Isolation, Transaction, View};
-use crate::KeyRange;
+use super::{Isolation, Transaction, View};
 use crate::link::Delivery;
 use crate::resp::{Args, Reply};
 use crate::write_buffer::Mark;
+use crate::{KeyRange, Place};
 
 /// A statement or block inside another. It sees every write so far, while the enclosing statement's scans never see its writes.
 /// Dropping it discards them.
@@ -27,9 +27,10 @@ impl Transaction {
     /// its checks.
     pub fn nest(&self, takes_snapshot: bool) -> Nested {
         let state = &mut *self.state();
+        state.is_point_access = false;
         let enclosing = (takes_snapshot && state.isolation == Isolation::ReadCommitted).then(|| {
-            let snapshot = std::mem::take(&mut state.position.snapshot);
-            (snapshot, state.catalog_version, self.0.database.pin(snapshot))
+            let snapshot = std::mem::take(&mut state.snapshot);
+            (snapshot, state.catalog_version, self.0.database.pin(Place::HOME, snapshot))
         });
         Nested {
             transaction: self.clone(),
@@ -73,9 +74,10 @@ impl Transaction {
         self.count_reads(keys.len());
         let mut values = Vec::with_capacity(keys.len());
         while values.len() < keys.len() {
-            let batch = keys[values.len()..].iter().take(BATCH_KEYS_MAX);
+            let (count, place) = self.next_batch(keys[values.len()..].iter());
+            let batch = keys[values.len()..].iter().take(count);
             let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, key| args.arg(key));
-            for value in self.request("SQL.GET", &args, Delivery::Pipelined).await?.list()? {
+            for value in self.request(place, "SQL.GET", &args, Delivery::Pipelined).await?.list()? {
                 values.push(value.optional(Reply::bytes)?);
             }
         }
@@ -96,12 +98,12 @@ impl Transaction {
 
     /// Changes when the engine restarts or fails over. It is known once the transaction has a snapshot.
     pub fn epoch(&self) -> u64 {
-        self.state().position.epoch
+        self.state().home.epoch
     }
 
     /// Whether the engine has restarted or failed over since it granted this transaction's locks, as far as this process has learned.
     pub fn has_lost_locks(&self) -> bool {
-        self.0.database.epoch() != self.state().position.epoch
+        self.0.database.epoch() != self.state().home.epoch
     }
 }
 
@@ -121,8 +123,8 @@ impl Drop for Nested {
         }
         state.expected_catalog = self.expected_catalog;
         if let Some((snapshot, catalog_version, pin)) = self.enclosing {
-            (state.position.snapshot, state.catalog_version) = (snapshot, catalog_version.or(state.catalog_version));
-            database.move_pin(pin, state.position.transaction);
+            (state.snapshot, state.catalog_version) = (snapshot, catalog_version.or(state.catalog_version));
+            database.move_pin(pin, state.number);
         }
     }
 }

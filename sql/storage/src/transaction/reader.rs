@@ -1,6 +1,7 @@
 //! Lets a cursor go on reading what its statement saw, while its transaction runs other statements.
 
 use super::{Isolation, Transaction};
+use crate::Place;
 use sql_types::Result;
 
 #[doc(hidden)]
@@ -11,9 +12,9 @@ impl Transaction {
         self.take_snapshot().await?;
         let own = self.state();
         let isolation = if own.isolation == Isolation::Serializable { own.isolation } else { Isolation::RepeatableRead };
-        let reader = Transaction::new(self.0.database.clone(), self.0.database.pin(own.position.snapshot), isolation);
+        let reader = Transaction::new(self.0.database.clone(), self.0.database.pin(Place::HOME, own.snapshot), isolation);
         let mut state = reader.state();
-        (state.position.epoch, state.position.snapshot) = (own.position.epoch, own.position.snapshot);
+        (state.home.epoch, state.snapshot) = (own.home.epoch, own.snapshot);
         (state.catalog_version, state.is_reader) = (own.catalog_version, true);
         (state.writes, state.empty_ranges) = (own.writes.copy_published(), own.empty_ranges.clone());
         drop(state);

@@ -75,9 +75,10 @@ impl Transaction {
         self.count_reads(missing.len());
         let mut missing = missing.into_iter();
         while !missing.as_slice().is_empty() {
-            let batch = missing.as_slice().iter().take(BATCH_KEYS_MAX);
+            let (count, place) = self.next_batch(missing.as_slice().iter().map(|index| &keys[*index]));
+            let batch = missing.as_slice().iter().take(count);
             let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| args.arg(&keys[*index]));
-            for (value, index) in self.request("SQL.GET", &args, Delivery::Immediate).await?.list()?.into_iter().zip(&mut missing) {
+            for (value, index) in self.request(place, "SQL.GET", &args, Delivery::Immediate).await?.list()?.into_iter().zip(&mut missing) {
                 // Not before the reply, which may reveal that the statement was planned for a table that has been dropped.
                 self.state().note_read(view, || KeyRange::key(&keys[index]));
                 values[index] = value.optional(Reply::bytes)?;
@@ -163,7 +164,8 @@ impl Scan {
         }
         let args = Args::of(&[]).flag(view == View::Latest).arg(&window.start).arg(&window.end).flag(reverse).number(self.page_keys);
         let delivery = if self.page_keys <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
-        let [packed, last] = self.transaction.request("SQL.SCAN", &args, delivery).await?.fields()?;
+        let place = self.transaction.0.database.place_of(&window.start);
+        let [packed, last] = self.transaction.request(place, "SQL.SCAN", &args, delivery).await?.fields()?;
         if let Some(last) = last.optional(Reply::bytes)? {
             self.end_at(window, &last);
         }

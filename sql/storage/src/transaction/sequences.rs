@@ -5,6 +5,7 @@ use crate::database::IdBlock;
 use crate::link::Delivery;
 use crate::resp::{Args, Reply, malformed};
 use crate::write_buffer::Operation;
+use crate::{Isolation, Place};
 use sql_types::Result;
 
 const ID_BLOCK: u64 = 16_384;
@@ -34,17 +35,38 @@ impl Transaction {
     /// The first of `count` consecutive numbers that no other committed transaction gets.
     pub async fn unique_ids(&self, count: u64) -> Result<u64> {
         self.take_guards().await?;
+        if self.0.database.is_distributed() {
+            return Box::pin(self.durable_ids(count)).await;
+        }
         self.take_snapshot().await?;
         // This ties the transaction to its epoch, in which its commit follows the reservation in the WAL.
         self.state().used_sequence = true;
         let mut block = self.0.database.id_block().await;
-        if block.epoch != self.state().position.epoch || block.unused.end - block.unused.start < count {
-            let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
-            let (first, reserved) = Box::pin(self.next_values(b"", &options, count + ID_BLOCK)).await?.ok_or_else(malformed)?;
-            *block = IdBlock { epoch: self.state().position.epoch, unused: first as u64..first as u64 + reserved };
+        if block.epoch != self.state().home.epoch || block.unused.end - block.unused.start < count {
+            *block = Box::pin(self.reserve_ids(count)).await?;
         }
         block.unused.start += count;
         Ok(block.unused.start - count)
+    }
+
+    /// The commit may go to another WAL than the reservation.
+    async fn durable_ids(&self, count: u64) -> Result<u64> {
+        let database = &self.0.database;
+        let mut block = database.id_block().await;
+        if !block.is_durable || block.epoch != database.epoch() || block.unused.end - block.unused.start < count {
+            let reserver = database.begin(Isolation::ReadCommitted);
+            let reserved = reserver.reserve_ids(count).await?;
+            database.add_place_at(reserver.position_in(Place::HOME), Place::HOME).await?;
+            *block = IdBlock { is_durable: true, ..reserved };
+        }
+        block.unused.start += count;
+        Ok(block.unused.start - count)
+    }
+
+    async fn reserve_ids(&self, count: u64) -> Result<IdBlock> {
+        let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
+        let (first, reserved) = self.next_values(b"", &options, count + ID_BLOCK).await?.ok_or_else(malformed)?;
+        Ok(IdBlock { epoch: self.state().home.epoch, is_durable: false, unused: first as u64..first as u64 + reserved })
     }
 
     /// As `setval`.
@@ -66,7 +88,7 @@ impl Transaction {
         // A statement that has to be planned again must not have used up values.
         self.finish_statement().await?;
         self.state().used_sequence = true;
-        let reply = self.request("SQL.SEQUENCE", &Args::default().arg(id).append(&action), Delivery::Exclusive).await?;
+        let reply = self.request_home("SQL.SEQUENCE", &Args::default().arg(id).append(&action), Delivery::Exclusive).await?;
         reply.optional(Reply::fields)?.map(|[value, other]| Ok((value.integer()?, other.unsigned()?))).transpose()
     }
 }

@@ -91,7 +91,7 @@ impl Editor {
         let options = self.renewed(&table.indexes[position], options).await?;
         self.set_index_options(table.oid, oid, options.clone()).await?;
         self.transaction().drop_range(layout::range(table.indexes[position].storage));
-        table.indexes[position].storage = self.new_storage().await?;
+        table.indexes[position].storage = self.new_storage_in(sql_storage::Place::of_storage(table.storage)).await?;
         self.build_index(&table, &table.indexes[position], options).await?;
         self.save(table).await
     }

@@ -154,7 +154,7 @@ impl Maintainer {
         for position in &all {
             let progress = self.views.entry(position.view).or_default();
             let has_given_up = progress.failure.is_some_and(|(first, _)| first.elapsed() >= RETRY_DELAY_MAX);
-            progress.pin = (!has_given_up).then(|| transaction.pin_history(position.revision));
+            progress.pin = (!has_given_up).then(|| transaction.pin_history(position.source_storage, position.revision));
         }
         let (catalog, mut is_settled) = (instance.catalog(&*instance.open(&self.database.name).await?, transaction).await?, true);
         let mut due = HashMap::<_, Vec<_>>::new();
@@ -222,7 +222,7 @@ async fn attempt(instance: &Arc<Instance>, store: &sql_storage::Database, catalo
         context.scope.interrupt.run(Box::pin(advance(&context, position.clone()))).await
     };
     let error = match result.await {
-        Ok(pin) => return transaction.commit().await.map(|()| Some(pin)),
+        Ok(pin) => return transaction.commit().await.map(|()| pin),
         Err(error) => error,
     };
     let message = Some(format!("{}: {}", error.code, error.message));
@@ -252,12 +252,16 @@ async fn claim(transaction: &Transaction, catalog: &Catalog, view: Oid) -> Resul
         .transpose()
 }
 
-async fn advance(context: &Context, old: Position) -> Result<HistoryPin> {
+/// Does nothing if the snapshot is at no revision of the table, which the next one may be.
+async fn advance(context: &Context, old: Position) -> Result<Option<HistoryPin>> {
     let (definition, transaction, time) = (Definition::new(context.catalog(), old.view)?, context.transaction(), sql_types::now());
     context.authorize(&definition.accesses).await?;
     // Beyond this, computing the view again takes less memory.
     let (bytes_max, mut budget) = (context.memory().limit() / 8, context.budget());
     let (revision, keys) = old.changes(context.catalog(), transaction, bytes_max).await?;
+    if revision == 0 {
+        return Ok(None);
+    }
     budget.charge_bytes(keys.iter().flatten().map(|key| size_of::<Bytes>() + key.len()).sum())?;
     let changes = match &keys {
         Some(keys) => match Groups::of_changes(context, &definition, keys, [old.revision, revision]).await {
@@ -273,5 +277,5 @@ async fn advance(context: &Context, old: Position) -> Result<HistoryPin> {
     let recomputations = old.recomputations + u64::from(recomputes);
     let new = Position { source_storage: definition.source.storage, revision, time, recomputations, error: None, ..old };
     transaction.put(position_key(&definition.view), layout::encode_record(&new)?)?;
-    Ok(transaction.pin_history(revision))
+    Ok(Some(transaction.pin_history(new.source_storage, revision)))
 }

@@ -120,7 +120,7 @@ impl Context {
         let position =
             Position { view, source: source.oid, source_storage: source.storage, revision, time, recomputations: 0, error: None };
         transaction.put(position_key(&definition.view), layout::encode_record(&position)?)?;
-        Maintainers::start_after(self, view, transaction.pin_history(revision));
+        Maintainers::start_after(self, view, transaction.pin_history(source.storage, revision));
         Ok(Some(rows))
     }
 

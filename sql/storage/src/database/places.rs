@@ -1,0 +1,105 @@
+//! The stores of a distributed database, and the timestamps that they share.
+
+use super::resolution::{keep_sweeping, parse_place};
+use super::{Database, leases};
+use crate::link::Delivery;
+use crate::resp::Args;
+use crate::store::{Position, Request, Store};
+use crate::{Place, lock};
+use sql_types::Result;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+#[doc(hidden)]
+impl Database {
+    /// Adds a store, whatever becomes of the caller's transaction. That must change the catalog. It needs feature level 4.
+    pub async fn add_place(&self, place: Place) -> Result<()> {
+        if self.places().await?.contains(&place) { Ok(()) } else { self.add_place_at(Position::default(), place).await }
+    }
+
+    /// The partition of the cluster that has a store.
+    pub fn partition(&self, place: Place) -> u16 {
+        crate::place::partition_of(&self.store(place).name)
+    }
+
+    /// The name of the group and the number of the core that serve a store.
+    pub async fn locate(&self, place: Place) -> Result<(String, u64)> {
+        let store = self.store(place);
+        // The first request is redirected if the store has moved.
+        let requests = [
+            &["SQL.COUNT", &store.name, "0", "0", "0", "0", "0", "", ""][..],
+            &["GATEWAY", "SQL", "LOCATE", &format!("sql/{}", store.name)],
+        ]
+        .map(|args| Args::of(args).request());
+        let [group, core] = store.link.call(&requests, Delivery::Exclusive).await?.fields()?;
+        Ok((group.text()?, core.unsigned()?))
+    }
+
+    /// Whether it is known to have several stores, as it is after any snapshot that shows a table in one.
+    pub fn is_distributed(&self) -> bool {
+        self.0.is_distributed.load(Ordering::Relaxed)
+    }
+
+    /// Also makes everything durable that the home store has logged in the position's epoch.
+    pub(crate) async fn add_place_at(&self, position: Position, place: Place) -> Result<()> {
+        Box::pin(self.call(Place::HOME, "SQL.STORES", position, &Args::default().number(place.0), Delivery::Exclusive)).await?;
+        self.note_distributed();
+        Ok(())
+    }
+
+    /// All stores but the home store.
+    pub(crate) async fn places(&self) -> Result<Vec<Place>> {
+        if !self.is_level_4() {
+            return Ok(Vec::new());
+        }
+        let listed =
+            self.call(Place::HOME, "SQL.STORES", Position::default(), &Args::default(), Delivery::Exclusive).await?.result.list()?;
+        let mut places = listed.into_iter().map(parse_place).collect::<Result<Vec<_>>>()?;
+        places.retain(|place| *place != Place::HOME);
+        if !places.is_empty() {
+            self.note_distributed();
+        }
+        Ok(places)
+    }
+
+    /// The stores that this process has used or listed.
+    pub(crate) fn known_places(&self) -> Vec<Place> {
+        lock(&self.0.others).keys().copied().chain([Place::HOME]).collect()
+    }
+
+    pub(crate) fn place_of(&self, key: &[u8]) -> Place {
+        if self.is_distributed() { Place::of(key) } else { Place::HOME }
+    }
+
+    pub(super) fn note_distributed(&self) {
+        if !self.is_distributed() && !self.0.is_distributed.swap(true, Ordering::Relaxed) {
+            self.0.is_level_4.store(true, Ordering::Relaxed);
+            tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), Place::HOME));
+        }
+    }
+
+    pub(super) fn store(&self, place: Place) -> Arc<Store> {
+        let open = || {
+            self.0.renewals.spawn(leases::keep(Arc::downgrade(&self.0), place));
+            tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), place));
+            Arc::new(Store::new(&self.0.config, place.store_name(&self.0.home.name)))
+        };
+        if place == Place::HOME { self.0.home.clone() } else { lock(&self.0.others).entry(place).or_insert_with(open).clone() }
+    }
+
+    /// A timestamp above all that were issued before the call.
+    pub(crate) async fn timestamp(&self) -> Result<u64> {
+        self.call(Place::HOME, "SQL.CLOCK", Position::default(), &Args::of(&["NEXT"]), Delivery::Immediate).await?.result.unsigned()
+    }
+
+    /// Does nothing if the leader changes in between, which the caller's next request shows.
+    pub(super) async fn start_clock(&self) -> Result<()> {
+        let (home, position, args) = (&self.0.home, Position::default(), &Args::of(&["RESERVE"]));
+        let request = Request { command: "SQL.CLOCK", client: self.0.client, position, args, delivery: Delivery::Exclusive };
+        if let Some(reserved) = home.send(&home.link, request).await? {
+            let args = &Args::of(&["START"]).number(reserved.result.unsigned()?);
+            _ = home.send(&home.link, Request { position: reserved.position, args, ..request }).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,254 @@
+//! The engine's SQL service behind a faulty network. Each store has a log of which a leader change keeps only a prefix.
+
+use crate::resp::{Decoder, Reply};
+use bytes::Bytes;
+use sqlstore::SERVICE;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::time::Duration;
+use store::testing::{Harness, Rng};
+use store::{Attempt, KeyRange, Outcome, StoreId, Stores, Value};
+use tokio::time::{Instant, sleep};
+
+pub(super) const STEPS: [&str; 8] = ["MARK", "LOG", "NEXT", "SQL.VALIDATE", "DECIDE", "SQL.FINISH", "SQL.RESOLVE", "SQL.COMMIT"];
+pub(super) const FAULTS: [Fault; 5] = [Fault::Failover, Fault::OtherFailover, Fault::Move, Fault::ProcessCrash, Fault::Disconnect];
+/// The number of arguments that every command starts with, and the positions of two of them.
+const HEADER: usize = 7;
+const CLIENT: usize = 2;
+const EPOCH: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    Failover,
+    OtherFailover,
+    Move,
+    ProcessCrash,
+    /// The request may still arrive.
+    Disconnect,
+}
+
+/// Each breaks one rule of the protocol, by changing requests and replies on their way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    TimestampBeforePrepare,
+    ReadsIgnoreThePrimary,
+    ResolvingDoesNotAbort,
+    PrepareRegisters,
+    DecisionDeletedEarly,
+    NoQuorum,
+    NoValidation,
+}
+
+struct Group {
+    leader: Stores,
+    quorum: Stores,
+    unsynced: VecDeque<(StoreId, Vec<u8>)>,
+    synced: usize,
+    term: u64,
+}
+
+pub(super) struct Cluster {
+    groups: BTreeMap<Bytes, Group>,
+    started: Instant,
+    bug: Option<Bug>,
+    /// Replies wait for the log only if their handler requires it.
+    is_periodic: bool,
+    pub(super) rng: Rng,
+    pub(super) has_faults: bool,
+    pub(super) crashed: BTreeSet<Bytes>,
+    /// Each step at which a fault struck, and whether that was after it.
+    pub(super) struck: BTreeSet<(&'static str, bool, Fault)>,
+}
+
+thread_local!(static CLUSTER: RefCell<Option<Cluster>> = const { RefCell::new(None) });
+
+pub(super) fn with<T>(work: impl FnOnce(&mut Cluster) -> T) -> T {
+    CLUSTER.with_borrow_mut(|cluster| work(cluster.as_mut().expect("a simulation is running")))
+}
+
+pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
+    let (groups, crashed, struck) = Default::default();
+    CLUSTER.set(Some(Cluster {
+        groups,
+        started: Instant::now(),
+        bug,
+        is_periodic,
+        rng: Rng::new(seed),
+        has_faults: false,
+        crashed,
+        struck,
+    }));
+    tokio::spawn(async {
+        loop {
+            pause(&[2, 4, 30]).await;
+            with(Cluster::tick);
+        }
+    });
+}
+
+pub(super) async fn pause(choices_ms: &[u64]) {
+    sleep(Duration::from_millis(with(|cluster| cluster.rng.pick(choices_ms)))).await;
+}
+
+impl Group {
+    fn new() -> Group {
+        Group { leader: Stores::new(&[SERVICE]), quorum: Stores::new(&[SERVICE]), unsynced: VecDeque::new(), synced: 0, term: 0 }
+    }
+
+    fn sync(&mut self, count: usize) {
+        self.unsynced.drain(..count).for_each(|(id, effects)| self.quorum.replay(&id, &effects).unwrap());
+        self.synced += count;
+    }
+
+    fn change_leader(&mut self, kept: usize, now: u64) {
+        self.sync(kept);
+        (self.leader, self.unsynced, self.term) = (Stores::new(&[SERVICE]), VecDeque::new(), self.term + 1);
+        self.quorum.snapshot(|_| true).for_each(|(id, chunk)| self.leader.load(&id, &chunk).unwrap());
+        self.maintain(now);
+    }
+
+    fn maintain(&mut self, now: u64) {
+        self.leader.maintain(now);
+        self.unsynced.extend(self.leader.effects().iter().cloned());
+    }
+}
+
+impl Cluster {
+    /// The decisions, prepared transactions and staged parts in all stores.
+    pub(super) fn unfinished_rows(&self) -> usize {
+        let stores = self.groups.values().flat_map(|group| group.leader.iter());
+        stores.flat_map(|(_, store)| [b"o", b"p", b"s"].map(|prefix| store.rows(&KeyRange::prefix(prefix)).len())).sum()
+    }
+
+    fn now(&self) -> u64 {
+        Harness::START_MS + self.started.elapsed().as_millis() as u64
+    }
+
+    fn tick(&mut self) {
+        let now = self.now();
+        for group in self.groups.values_mut().filter(|_| self.rng.below(2) == 0) {
+            group.sync(group.unsynced.len());
+            group.maintain(now);
+        }
+    }
+
+    fn group(&mut self, name: &Bytes) -> &mut Group {
+        self.groups.entry(name.clone()).or_insert_with(Group::new)
+    }
+
+    /// Returns whether the client loses its connection.
+    fn strike(&mut self, args: &[Bytes], is_after: bool) -> bool {
+        let step = STEPS.into_iter().find(|step| args.iter().take(HEADER + 3).any(|arg| arg == step));
+        if !self.has_faults || self.rng.below(if step.is_some() { 25 } else { 600 }) > 0 {
+            return false;
+        }
+        let (fault, now, other) = (self.rng.pick(&FAULTS), self.now(), self.rng.below(self.groups.len()));
+        self.struck.extend(step.map(|step| (step, is_after, fault)));
+        let name = if fault == Fault::OtherFailover { self.groups.keys().nth(other).unwrap().clone() } else { args[1].clone() };
+        let unsynced = self.group(&name).unsynced.len();
+        let kept = if fault == Fault::Move { unsynced } else { self.rng.below(unsynced + 1) };
+        match fault {
+            Fault::Failover | Fault::OtherFailover | Fault::Move => self.group(&name).change_leader(kept, now),
+            Fault::ProcessCrash => _ = self.crashed.insert(args[CLIENT].clone()),
+            Fault::Disconnect => return true,
+        }
+        false
+    }
+
+    fn execute(&mut self, args: &[Bytes], can_wait: bool) -> store::Result<Outcome> {
+        let command = SERVICE.commands.iter().find(|command| args[0].eq_ignore_ascii_case(command.name.as_bytes())).unwrap();
+        let (now, group, rest) = (self.now(), self.group(&args[1]), Vec::from_iter(args[1..].iter().map(|arg| &arg[..])));
+        let outcome = group.leader.execute(&SERVICE, command, 0, &rest, now, &Attempt { can_wait, ..Attempt::default() });
+        group.unsynced.extend(group.leader.effects().iter().cloned());
+        outcome
+    }
+
+    /// Returns the reply and the log position that it waits for, unless the request blocks.
+    fn attempt(&mut self, mut args: Vec<Bytes>, can_wait: bool) -> Option<(Reply, usize)> {
+        self.break_request(&mut args);
+        let mut reply = match self.execute(&args, can_wait) {
+            Ok(Outcome::Wait(..)) => return None,
+            Ok(Outcome::Reply(value)) => convert(value),
+            Err(error) => Reply::Error(error.to_string()),
+        };
+        let (group, has_quorum) = (&self.groups[&args[1]], self.bug != Some(Bug::NoQuorum));
+        let waits = if self.is_periodic { has_quorum && group.leader.requires_wal_wait() } else { !group.leader.skips_wal_wait() };
+        let position = if waits { group.synced + group.unsynced.len() } else { 0 };
+        if let Reply::Array(fields) = &mut reply {
+            self.break_result(&args, &mut fields[4]);
+        }
+        Some((reply, position))
+    }
+
+    fn break_request(&mut self, args: &mut Vec<Bytes>) {
+        let find = |word| args.iter().position(|arg| arg == word);
+        match (self.bug, find("MARK"), find("READ")) {
+            (Some(Bug::ReadsIgnoreThePrimary), Some(step), _) => _ = args.splice(step + 1.., ["0".into()]),
+            (Some(Bug::NoValidation), _, Some(first)) if args[0] == "SQL.VALIDATE" => args.truncate(first),
+            (Some(Bug::ResolvingDoesNotAbort), ..) if args[0] == "SQL.RESOLVE" => args[HEADER] = "0".into(),
+            (Some(Bug::PrepareRegisters), ..) if args[0] == "SQL.PREPARE" => {
+                args[EPOCH..EPOCH + 2].fill("0".into());
+                _ = self.execute(&[&["SQL.LOCK".into()], &args[1..HEADER], &["TRY", "0", "0"].map(Bytes::from)].concat(), false);
+            }
+            _ => {}
+        }
+    }
+
+    fn break_result(&mut self, args: &[Bytes], result: &mut Reply) {
+        match (self.bug, result) {
+            (Some(Bug::TimestampBeforePrepare), Reply::Integer(timestamp)) if args.iter().any(|arg| arg == "NEXT") => *timestamp -= 6,
+            (Some(Bug::ResolvingDoesNotAbort), undecided @ Reply::Null) if args[0] == "SQL.RESOLVE" => *undecided = Reply::Integer(0),
+            (Some(Bug::DecisionDeletedEarly), _) if args.iter().any(|arg| arg == "DECIDE") => {
+                _ = self.execute(&[&["SQL.SWEEP".into()], &args[1..HEADER], &args[CLIENT..EPOCH]].concat(), false);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn convert(value: Value) -> Reply {
+    match value {
+        Value::Integer(number) => Reply::Integer(number),
+        Value::Bytes(bytes) => Reply::Bytes(bytes.into()),
+        Value::Array(items) => Reply::Array(items.into_iter().map(convert).collect()),
+        _ => Reply::Null,
+    }
+}
+
+/// Takes the place of a connection to the engine. `process` is the sender's client ID.
+pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> io::Result<Reply> {
+    let is_alive = || with(|cluster| !cluster.crashed.contains(process.as_bytes()));
+    let mut decoder = Decoder::default();
+    decoder.input.extend_from_slice(request);
+    let args = Vec::from_iter(decoder.decode()?.unwrap().list().unwrap().into_iter().map(|arg| arg.bytes().unwrap()));
+    if is_alive() {
+        *is_sent = true;
+        let is_cut_off = with(|cluster| cluster.strike(&args, false));
+        let served = tokio::spawn(serve(args, is_cut_off));
+        let reply = if is_cut_off { None } else { served.await.unwrap() };
+        if is_alive() {
+            return reply.ok_or_else(|| io::ErrorKind::ConnectionReset.into());
+        }
+    }
+    std::future::pending().await
+}
+
+async fn serve(args: Vec<Bytes>, is_cut_off: bool) -> Option<Reply> {
+    let is_slow = is_cut_off || with(|cluster| cluster.has_faults && cluster.rng.below(150) == 0);
+    pause(if is_slow { &[20, 100, 1500, 6000] } else { &[0, 0, 1, 3] }).await;
+    let (arrived, term) = (Instant::now(), with(|cluster| cluster.group(&args[1]).term));
+    let is_leading = || with(|cluster| cluster.group(&args[1]).term == term).then_some(());
+    let (reply, position) = loop {
+        let can_wait = args.get(HEADER).is_some_and(|arg| arg == "BLOCK") && arrived.elapsed().as_millis() < 500;
+        match is_leading().map(|()| with(|cluster| cluster.attempt(args.clone(), can_wait)))? {
+            Some(done) => break done,
+            None => sleep(Duration::from_millis(2) + arrived.elapsed() / 4).await,
+        }
+    };
+    let is_cut_off = with(|cluster| cluster.strike(&args, true));
+    while is_leading().map(|()| with(|cluster| cluster.group(&args[1]).synced < position))? {
+        pause(&[2]).await;
+    }
+    (!is_cut_off).then_some(reply)
+}

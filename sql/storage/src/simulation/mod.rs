@@ -1,0 +1,211 @@
+//! Runs this crate's transactions on the engine's SQL service in simulated time, with faults at each step of a commit.
+//!
+//! `COREWHEEL_SIM_SEEDS` sets the number of runs.
+
+mod checker;
+mod cluster;
+
+pub(crate) use cluster::send;
+
+use crate::{Config, Database, Isolation, KeyRange, LockMode, LockWait, Place, ScanOptions, Transaction, View, lock};
+use bytes::Bytes;
+use checker::{End, Record};
+use cluster::{Bug, FAULTS, STEPS, pause, with};
+use futures::future::{join, join_all};
+use sql_types::{Result, sqlstate};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle};
+use tokio::time::{Instant, sleep, timeout};
+
+const STORES: usize = 3;
+const KEYS: usize = 9;
+const TRANSACTIONS: usize = 150;
+
+type History = Mutex<Vec<Record>>;
+
+fn below(bound: usize) -> usize {
+    with(|cluster| cluster.rng.below(bound))
+}
+
+fn table(key: usize, counter: u32) -> [u8; 4] {
+    Place((key % STORES) as u16).storage(counter).to_be_bytes()
+}
+
+fn key_of(key: usize) -> Bytes {
+    [&table(key, 100)[..], &[key as u8]].concat().into()
+}
+
+fn decode(value: Option<&Bytes>) -> Vec<usize> {
+    value.into_iter().flatten().map(|number| usize::from(*number)).collect()
+}
+
+fn open(client: u64) -> Database {
+    let config = Arc::new(Config { socket: client.to_string(), secret: String::new(), is_replica_set: false });
+    Database::open(&config, "db", client, &Arc::new(true.into()), &Handle::current())
+}
+
+fn simulate<T>(seed: u64, bug: Option<Bug>, is_periodic: bool, run: impl AsyncFnOnce(Database) -> T) -> T {
+    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
+        cluster::start(seed, bug, is_periodic);
+        let (database, places) = (open(1), (1..STORES as u16).map(Place));
+        let setup = database.begin(Isolation::ReadCommitted);
+        setup.lock_keys(&[key_of(0)], LockMode::Update, LockWait::Block).await.unwrap();
+        join_all(places.map(|place| database.add_place(place))).await.into_iter().for_each(Result::unwrap);
+        setup.change_catalog();
+        setup.commit().await.unwrap();
+        timeout(Duration::from_secs(3600), run(database)).await.expect("a transaction hangs")
+    })
+}
+
+/// Returns the keys that it read, with their lists.
+async fn read(transaction: &Transaction, key: usize, scans: bool) -> Result<Vec<(usize, Vec<usize>)>> {
+    if !scans {
+        return Ok(vec![(key, decode(transaction.get(&[key_of(key)], View::Statement).await?[0].as_ref()))]);
+    }
+    let options = ScanOptions { reverse: below(2) == 0, ..ScanOptions::default() };
+    let page = transaction.scan(KeyRange::prefix(&table(key, 100)), options).next_page().await?.unwrap_or_default();
+    let value = |key| page.iter().find(|(own, _)| *own == key_of(key)).map(|(_, value)| value);
+    Ok((key % STORES..KEYS).step_by(STORES).map(|key| (key, decode(value(key)))).collect())
+}
+
+/// Below SERIALIZABLE, a transaction reads only what it locks, or only from one snapshot, so that it is serializable too.
+async fn transact(database: &Database, catalog: u64, history: &History, number: usize, is_periodic: bool) -> Result<()> {
+    let isolation = [Isolation::ReadCommitted, Isolation::RepeatableRead, Isolation::Serializable][below(3)];
+    // A periodic log may lose a commit in one phase.
+    let (transaction, first, writes) = (database.begin(isolation), below(KEYS), [0, 0, 1 + usize::from(is_periodic), 2, 3][below(5)]);
+    let reads = if writes == 0 || isolation == Isolation::Serializable { 1 + below(4) } else { 0 };
+    let is_point = isolation == Isolation::ReadCommitted && reads <= 1 && below(2) == 0;
+    transaction.expect_catalog(catalog);
+    if is_point {
+        transaction.expect_point_access();
+    }
+    for _ in 0..reads {
+        let seen = read(&transaction, below(KEYS), !is_point && below(2) == 0).await?;
+        lock(history)[number].reads.extend(seen);
+        pause(&[0, 1, 30]).await;
+    }
+    for key in (first..first + writes).map(|key| key % KEYS) {
+        let old = transaction.lock_rows(&[key_of(key)], LockMode::Update, LockWait::Block).await?.remove(0).value;
+        transaction.put(key_of(key), [old.as_deref().unwrap_or_default(), &[number as u8]].concat().into())?;
+        // Further rows make the list part of a staged commit.
+        for row in 0..if below(12) == 0 { 2 } else { 0 } {
+            transaction.put([&table(key, 101)[..], &[key as u8, row]].concat().into(), vec![0; 66_000].into())?;
+        }
+        lock(history)[number].reads.push((key, decode(old.as_ref())));
+        lock(history)[number].appends.push(key);
+    }
+    transaction.commit().await
+}
+
+async fn session(database: &Database, catalog: u64, history: &History, is_periodic: bool) {
+    while database.places().await.is_err() {}
+    while let number @ ..TRANSACTIONS = { lock(history).len() } {
+        lock(history).push(Record::default());
+        let result = transact(database, catalog, history, number, is_periodic).await;
+        let history = &mut lock(history);
+        history[number].end = match result {
+            Ok(()) => End::Committed(history.len()),
+            Err(error) if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => End::Unknown,
+            Err(error) if error.code.starts_with("40") => End::Aborted,
+            Err(error) => panic!("{error}"),
+        };
+    }
+}
+
+/// Runs a process with two sessions, and another after each crash.
+async fn node(node: u64, catalog: u64, history: &History, is_periodic: bool) {
+    for client in node << 32.. {
+        let database = open(client);
+        let mut sessions = join_all([(); 2].map(|()| session(&database, catalog, history, is_periodic)));
+        while !with(|cluster| cluster.crashed.contains(client.to_string().as_bytes())) {
+            if timeout(Duration::from_millis(200), &mut sessions).await.is_ok() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the number of acknowledged commits in several stores.
+fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
+    let is_periodic = seed.is_multiple_of(3);
+    simulate(seed, bug, is_periodic, async |database| {
+        let (catalog, history) = (database.begin(Isolation::ReadCommitted).catalog_version().await.unwrap(), History::default());
+        with(|cluster| cluster.has_faults = true);
+        join_all((1..=3).map(|number| node(number, catalog, &history, is_periodic))).await;
+        with(|cluster| cluster.has_faults = false);
+        // A process that reads no table must be enough to finish every commit.
+        let (observer, keys) = (open(2).begin(Isolation::ReadCommitted), Vec::from_iter((0..KEYS).map(key_of)));
+        observer.catalog_version().await.unwrap();
+        sleep(Duration::from_secs(25)).await;
+        observer.start_statement();
+        let unfinished = with(|cluster| cluster.unfinished_rows());
+        let lists = Vec::from_iter(observer.get(&keys, View::Statement).await.unwrap().iter().map(|value| decode(value.as_ref())));
+        let history = lock(&history);
+        checker::check(&history, &lists)?;
+        assert_eq!(unfinished, 0, "seed {seed}");
+        Ok(history.iter().filter(|record| record.appends.len() > 1 && matches!(record.end, End::Committed(_))).count())
+    })
+}
+
+#[test]
+fn histories_are_strictly_serializable_whichever_party_fails() {
+    let seeds = std::env::var("COREWHEEL_SIM_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+    let (mut commits, mut struck) = (0, BTreeSet::new());
+    for seed in 0..seeds.max(40) {
+        commits += run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        with(|cluster| struck.append(&mut cluster.struck));
+    }
+    println!("{commits} commits in several stores");
+    assert!(commits as u64 > 10 * seeds);
+    assert_eq!(struck.len(), STEPS.len() * 2 * FAULTS.len(), "{struck:?}");
+}
+
+#[test]
+fn breaking_any_rule_is_detected() {
+    use Bug::*;
+    for bug in [
+        TimestampBeforePrepare,
+        ReadsIgnoreThePrimary,
+        ResolvingDoesNotAbort,
+        PrepareRegisters,
+        DecisionDeletedEarly,
+        NoQuorum,
+        NoValidation,
+    ] {
+        let found = (0..300).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
+        println!("{bug:?}: {:?}", found.unwrap_or_else(|| panic!("{bug:?} went unnoticed")));
+    }
+}
+
+#[test]
+fn a_deadlock_across_stores_fails_only_the_younger_transaction() {
+    simulate(1, None, false, async |database| {
+        let cross = async |transaction: Transaction, keys: [usize; 2]| {
+            for key in keys {
+                transaction.lock_keys(&[key_of(key)], LockMode::Update, LockWait::Block).await.map_err(|error| error.code)?;
+                pause(&[200]).await;
+            }
+            Ok(())
+        };
+        let ([older, younger], started) = ([(); 2].map(|()| database.begin(Isolation::ReadCommitted)), Instant::now());
+        assert_eq!(join(cross(older, [1, 2]), cross(younger, [2, 1])).await, (Ok(()), Err(sqlstate::DEADLOCK_DETECTED)));
+        println!("{:?} of simulated time", started.elapsed());
+    });
+}
+
+#[test]
+fn an_old_snapshot_can_read_a_store_for_the_first_time() {
+    simulate(1, None, false, async |database| {
+        let reader = open(1 << 32).begin(Isolation::RepeatableRead);
+        reader.catalog_version().await.unwrap();
+        for value in 0..30 {
+            let writer = database.begin(Isolation::ReadCommitted);
+            writer.put(key_of(1), vec![value].into()).unwrap();
+            writer.commit().await.unwrap();
+            pause(&[1000]).await;
+        }
+        assert_eq!(reader.get(&[key_of(1)], View::Statement).await.unwrap(), [None]);
+    });
+}

@@ -1,0 +1,98 @@
+//! Sends commands to one store, and remembers what its replies said about its epoch and its WAL.
+
+use crate::link::{Delivery, Link, Target};
+use crate::resp::{Args, Reply};
+use crate::{Config, lock};
+use sql_types::Result;
+use std::sync::{Arc, Mutex};
+
+const BLOCKING_COMMANDS: [&str; 5] = ["SQL.LOCK", "SQL.COMMIT", "SQL.FORCECOMMIT", "SQL.SYNC", "SQL.STORES"];
+/// A blocked request is repeated at this interval, which is when the engine notices expired leases.
+pub(crate) const BLOCK_MS: u64 = 500;
+/// A snapshot below this is a revision of one store. From here on it is a timestamp, which holds in all stores of its database.
+pub(crate) const TIMESTAMP_MIN: u64 = 1 << 60;
+
+/// Identifies a transaction among those of all processes. A younger one sorts later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TransactionId {
+    pub(crate) number: u64,
+    pub(crate) client: u64,
+}
+
+impl TransactionId {
+    pub(crate) fn parse(client: Reply, number: Reply) -> Result<TransactionId> {
+        Ok(TransactionId { client: client.unsigned()?, number: number.unsigned()? })
+    }
+}
+
+/// What a request says about its transaction. Zero means none yet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Position {
+    pub(crate) transaction: u64,
+    pub(crate) epoch: u64,
+    pub(crate) snapshot: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub(crate) command: &'a str,
+    pub(crate) client: u64,
+    pub(crate) position: Position,
+    pub(crate) args: &'a Args,
+    pub(crate) delivery: Delivery,
+}
+
+impl Request<'_> {
+    /// Makes an immediate request one that can wait.
+    pub(crate) fn allow_waiting(&mut self) {
+        if self.delivery == Delivery::Immediate {
+            self.delivery = if BLOCKING_COMMANDS.contains(&self.command) { Delivery::Exclusive } else { Delivery::Pipelined };
+        }
+    }
+}
+
+pub(crate) struct Response {
+    pub(crate) position: Position,
+    pub(crate) catalog_version: u64,
+    pub(crate) result: Reply,
+}
+
+pub(crate) struct Store {
+    pub(crate) name: String,
+    pub(crate) link: Link,
+    /// Belongs to the renewal thread.
+    pub(crate) renewal_link: Link,
+    /// The transactions whose decisions this store no longer has to keep.
+    pub(crate) applied: Mutex<Vec<TransactionId>>,
+    /// The last known epoch, and the newest revision known to be durable in it.
+    known: Mutex<(u64, u64)>,
+}
+
+impl Store {
+    pub(crate) fn new(config: &Arc<Config>, name: String) -> Store {
+        let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.clone())));
+        Store { name, link, renewal_link, applied: Mutex::default(), known: Mutex::default() }
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        lock(&self.known).0
+    }
+
+    /// `None` means that the request has to wait, or is still blocked.
+    pub(crate) async fn send(&self, link: &Link, request: Request<'_>) -> Result<Option<Response>> {
+        let Request { command, client, position: at, args, delivery } = request;
+        let header = [client, at.transaction, at.epoch, at.snapshot, lock(&self.known).1];
+        let header = header.into_iter().fold(Args::of(&[command, &self.name]), Args::number);
+        let header = match delivery {
+            Delivery::Immediate => header.arg("TRY"),
+            _ if BLOCKING_COMMANDS.contains(&command) => header.arg("BLOCK").number(BLOCK_MS),
+            _ => header,
+        };
+        link.call(&[header.append(args).request()], delivery).await?.optional(|reply| {
+            let [epoch, snapshot, durable, catalog_version, result] = reply.fields()?;
+            let (position, mut known) = (Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at }, lock(&self.known));
+            *known = (position.epoch, durable.unsigned()?.max(if known.0 == position.epoch { known.1 } else { 0 }));
+            Ok(Response { position, catalog_version: catalog_version.unsigned()?, result })
+        })
+    }
+}
