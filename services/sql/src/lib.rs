@@ -23,6 +23,8 @@ mod state;
 mod tests;
 mod timeline;
 mod two_phase;
+#[cfg(test)]
+mod two_phase_tests;
 
 use store::{Command, Scope, Service};
 

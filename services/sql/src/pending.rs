@@ -93,6 +93,11 @@ pub(crate) fn commit_logged(ctx: &mut Context<'_>, id: TransactionId, timestamp:
 pub(crate) fn commit(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp, operations: &[Operation<'_>]) -> Result<()> {
     commit::record_moves(ctx, operations);
     apply(ctx, timestamp, operations)?;
+    // A row may have gone to another store while its key stays in use.
+    if !operations.contains(&Operation::Tracked) {
+        let revision = ctx.revision();
+        state(ctx).moves.forget_through(revision);
+    }
     let mut rest: Vec<&[u8]> = Vec::new();
     for operation in operations {
         if let Operation::Hold(start, end) = operation {

@@ -17,24 +17,24 @@ fn result(reply: &str) -> String {
     reply.strip_suffix(']').map_or_else(|| reply.split(' ').next(), |fields| fields.splitn(5, ' ').last()).unwrap().to_owned()
 }
 
-struct Database(Harness);
+pub(crate) struct Database(pub(crate) Harness);
 
 impl Database {
-    fn new() -> Database {
+    pub(crate) fn new() -> Database {
         let mut db = Database(Harness::new(&SERVICE));
         db.write("PUT a 1 PUT b 1");
         db
     }
 
-    fn run(&mut self, node: u64, snapshot: u64, request: &str) -> String {
+    pub(crate) fn run(&mut self, node: u64, snapshot: u64, request: &str) -> String {
         result(&self.0.run(&line(node, snapshot, request)))
     }
 
-    fn write(&mut self, operations: &str) {
+    pub(crate) fn write(&mut self, operations: &str) {
         assert_eq!(self.run(9, 0, &format!("commit BLOCK 0 0 0 {operations}")), "0");
     }
 
-    fn lock(&mut self, node: u64, locks: &str) -> String {
+    pub(crate) fn lock(&mut self, node: u64, locks: &str) -> String {
         self.run(node, 0, &format!("lock BLOCK 0 0 0 {locks}"))
     }
 

@@ -1,7 +1,7 @@
 //! A transaction's uncommitted writes. The current statement's are kept apart, because its own scans must not see them.
 
 use crate::Transaction;
-use crate::moves::Move;
+use crate::moves::{Move, compose};
 use crate::parts::{self, PART_BYTES};
 use crate::range::{KEY_BYTES_MAX, whole_tables};
 use crate::resp::Args;
@@ -294,6 +294,11 @@ impl WriteBuffer {
     pub(crate) fn take_hook(&mut self) -> Option<CommitHook> {
         let hooks = self.schema_changes.extract_if(.., |change| matches!(change, Operation::BeforeCommit(_)));
         if let Some(Operation::BeforeCommit(hook)) = hooks.last() { Some(hook) } else { None }
+    }
+
+    /// Call once, when the transaction commits.
+    pub(crate) fn compose_moves(&mut self) {
+        self.moves = compose(self.take_moves()).collect();
     }
 
     pub(crate) fn take_moves(&mut self) -> Vec<Move> {

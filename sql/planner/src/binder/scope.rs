@@ -113,7 +113,9 @@ pub(super) struct Level {
 impl Level {
     /// Whether a column comes from this query's `FROM` clause.
     pub(super) fn provides(&self, id: ColumnId) -> bool {
-        self.relations().flat_map(|relation| &relation.columns).any(|item| item.expr.typed_columns().any(|(column, _)| column == id))
+        let mut items = self.relations().flat_map(|relation| &relation.columns);
+        items.any(|item| item.expr.typed_columns().any(|(column, _)| column == id))
+            || self.relations().any(|relation| relation.key == Some(id))
     }
 
     pub(super) fn relations(&self) -> impl Iterator<Item = &Relation> {

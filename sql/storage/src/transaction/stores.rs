@@ -3,7 +3,7 @@
 use super::Transaction;
 use super::commit::{Check, locks_in_doubt};
 use crate::link::{Delivery, serialization_failure};
-use crate::moves::{Move, compose};
+use crate::moves::Move;
 use crate::resp::Args;
 use crate::store::Position;
 use crate::write_buffer::WriteBuffer;
@@ -27,10 +27,11 @@ fn with_reads(args: Args, reads: &[KeyRange]) -> Args {
 }
 
 impl Transaction {
-    pub(super) async fn write(&self, writes: WriteBuffer, check: Check<'_>) -> Result<()> {
+    pub(super) async fn write(&self, mut writes: WriteBuffer, check: Check<'_>) -> Result<()> {
         if self.state().unanswered_releases > 0 {
             return Err(locks_in_doubt());
         }
+        writes.compose_moves();
         let (database, reads, frees_memory) = (&self.0.database, self.state().reads.take(), writes.frees_memory());
         // The caller's locks keep other catalog changes from committing, so none can bring an unlisted store into use.
         let catalog_places = if writes.changes_catalog() { Box::pin(database.places()).await? } else { Vec::new() };
@@ -115,7 +116,7 @@ impl Transaction {
         // The engine follows no row of a large commit or to another store, and restarts the statements that waited for them.
         let can_follow = |(_, to): &Move| staged == 0 && to.as_ref().is_none_or(|to| database.place_of(to) == place);
         let report = |args: Args, (from, to): Move| args.arg("MOVE").arg(from).arg(to.unwrap_or_default());
-        let args = if is_level_4 && moves.iter().all(can_follow) { compose(moves).fold(args, report).arg("TRACKED") } else { args };
+        let args = if is_level_4 && moves.iter().all(can_follow) { moves.into_iter().fold(args, report).arg("TRACKED") } else { args };
         Ok(Staged { place, is_large: staged > 0, frees_memory, args })
     }
 
