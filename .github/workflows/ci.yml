@@ -46,6 +46,8 @@ jobs:
             sections: release etcd rstmdb search sdk connect
           - name: sql
             sections: release sql console soak packages
+          - name: distributed-sql
+            sections: release distributed_sql
           - name: coverage
             sections: coverage
           - name: image

@@ -5,6 +5,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import socket
@@ -20,6 +21,8 @@ from .replica_set import LOOPBACK, Node, Refused, reserve_ports, wait_for
 from .server import Server
 
 POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")
+# If it is set, the differential suites give their tables this many partitions.
+PARTITIONS = int(os.environ.get("SQL_PARTITIONS", "0"))
 Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
 
@@ -32,6 +35,16 @@ def outcome(connection: Connection, sql: str, parameters: Sequence[object] | Non
         if error.sqlstate is None:
             raise
         return error.sqlstate
+
+
+def partitioned(script: str, count: int) -> str:
+    """Gives each plain `CREATE TABLE name (...)` hash partitions by its first column, named `name_0` and so on."""
+
+    def expand(found: re.Match[str]) -> str:
+        bounds = (f"{found[1]}_{n} PARTITION OF {found[1]} FOR VALUES WITH (MODULUS {count}, REMAINDER {n})" for n in range(count))
+        return found[0] if "partition by" in found[0].lower() else "; CREATE TABLE ".join([f"{found[0]} PARTITION BY HASH ({found[2]})", *bounds])
+
+    return re.sub(r"(?i)create table (\w+) \((\w+)[^;]*\)", expand, script) if count else script
 
 
 def sql_process(server_pid: int) -> int:

@@ -9,7 +9,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from .sql import Endpoint
+from .sql import Endpoint, partitioned
 
 SCHEMA = """
 CREATE TABLE warehouse (w int PRIMARY KEY, address text, tax numeric(4,4), ytd numeric(14,2));
@@ -142,11 +142,12 @@ class Workload:
     warehouses: int
     customers: int = 3000
     items: int = 100_000
+    partitions: int = 0
 
     def load(self, endpoint: Endpoint) -> None:
         with endpoint.connect(options="-c statement_timeout=0") as connection:
             for statement in SCHEMA.format_map(vars(self)).split(";"):
-                connection.execute(statement)
+                connection.execute(partitioned(statement, 0 if "TABLE item" in statement else self.partitions))
 
     def run(self, endpoint: Endpoint, *options: str) -> float:
         """Returns new-order transactions per minute."""

@@ -1,6 +1,6 @@
 """Measures a cache with five times its memory in 1 KiB values, against memcached with extstore and Kvrocks.
 
-    python3 ci/perf/spill.py --server target/release/corewheel [--memcached PATH] [--kvrocks PATH] [--memory-mb 128] [--seconds 5]
+    python3 ci/perf/spill.py --server target/release/corewheel [--memcached PATH] [--kvrocks PATH] [--memory-mb 512] [--seconds 5]
 
 Each server runs on the first CPU, in a cgroup that limits its memory and page cache together. Creating that needs root.
 The peers are Debian's memcached and conda-forge's kvrocks.
@@ -183,7 +183,7 @@ def main() -> None:
     parser.add_argument("--memcached", default="memcached")
     parser.add_argument("--kvrocks", default="kvrocks")
     parser.add_argument("--peers", nargs="*", default=["memcached", "kvrocks"], choices=["memcached", "kvrocks"])
-    parser.add_argument("--memory-mb", type=int, default=128)
+    parser.add_argument("--memory-mb", type=int, default=512)
     parser.add_argument("--seconds", type=int, default=5)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:

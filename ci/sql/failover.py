@@ -18,7 +18,7 @@ import psycopg
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import ReplicaSet, wait_for
 from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
-from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
+from judge.sql import Connection, Endpoint, SqlServer, outcome, partitioned, sql_process
 
 QUICK = "--quick" in sys.argv
 ACCOUNTS = 12
@@ -31,8 +31,8 @@ UNKNOWN = {None, "08007"}
 class Bank:
     """Each transfer also writes a ledger row, from which the balances can be recomputed."""
 
-    def __init__(self, endpoints: list[Endpoint], database: str = "postgres") -> None:
-        self.database = database
+    def __init__(self, endpoints: list[Endpoint], database: str = "postgres", partitions: int = 0) -> None:
+        self.database, self.partitions = database, partitions
         self.endpoints, self.stopping, self.ids = endpoints, threading.Event(), itertools.count()
         self.acknowledged: dict[int, int] = {}
         self.unknown: set[int] = set()
@@ -40,9 +40,10 @@ class Bank:
     @contextlib.contextmanager
     def running(self) -> Iterator[Callable[[], None]]:
         """Yields a function that waits until every client has committed again."""
-        self.retry(f"""DROP TABLE IF EXISTS account, ledger; CREATE TABLE account (id int PRIMARY KEY, balance int);
+        setup = f"""DROP TABLE IF EXISTS account, ledger; CREATE TABLE account (id int PRIMARY KEY, balance int);
             CREATE TABLE ledger (id int PRIMARY KEY, source int, target int, amount int);
-            INSERT INTO account VALUES {", ".join(f"({number}, 0)" for number in range(ACCOUNTS))}""")
+            INSERT INTO account VALUES {", ".join(f"({number}, 0)" for number in range(ACCOUNTS))}"""
+        self.retry(partitioned(setup, self.partitions))
         with ThreadPoolExecutor(6) as pool:
             clients = [pool.submit(self.client, number) for number in range(6)]
 
@@ -98,13 +99,17 @@ class Bank:
             raise
         return transfer
 
-    def verify(self) -> None:
+    def verify_balances(self) -> set[int]:
+        """Returns the transfers in the ledger."""
         ledger, balances = self.retry("SELECT * FROM ledger"), dict.fromkeys(range(ACCOUNTS), 0)
-        assert {row[0] for row in ledger} - self.unknown == set(self.acknowledged), "a commit was lost, or a failed one took effect"
         for _, source, target, amount in ledger:
             balances[source] -= amount
             balances[target] += amount
         assert self.retry("SELECT * FROM account ORDER BY id") == list(balances.items())
+        return {row[0] for row in ledger}
+
+    def verify(self) -> None:
+        assert self.verify_balances() - self.unknown == set(self.acknowledged), "a commit was lost, or a failed one took effect"
         print(f"{len(self.acknowledged)} transfers, {len(self.unknown)} with an unknown outcome")
 
 

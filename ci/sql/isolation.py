@@ -11,7 +11,7 @@ from psycopg import pq
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import TIMEOUT_S, wait_for
-from judge.sql import Connection, Endpoint, Postgres, SqlServer
+from judge.sql import PARTITIONS, Connection, Endpoint, Postgres, SqlServer, partitioned
 
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 SETUP = """DROP TABLE IF EXISTS child, t; CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20);
@@ -90,6 +90,10 @@ SCHEDULES = {
 }
 MODES = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"]
 SCHEDULES |= {f"{held}, {wanted}": f"a {get(1)} FOR {held}; b {get(1)} FOR {wanted} NOWAIT" for held in MODES for wanted in MODES}
+# With partitions, a unique key must include `k`.
+UNPARTITIONED = {name for name, schedule in SCHEDULES.items() if "UNIQUE INDEX" in schedule}
+# PostgreSQL fails a statement whose row has gone to another partition. Ours must act as it does without partitions.
+ROW_MOVES = {"key moved", "key moved from under a lookup", "keys swapped", "locked row has moved"}
 
 
 def collect(session: Connection) -> Any:
@@ -120,8 +124,8 @@ class Player:
                 return int(client.call("INFO", "clients").split(b"blocked_clients:")[1].split()[0])
         return self.admin.execute("SELECT 1 FROM pg_locks WHERE NOT granted").rowcount
 
-    def play(self, level: str, schedule: str) -> list[tuple[str, Any]]:
-        self.admin.execute(SETUP)
+    def play(self, level: str, schedule: str, partitions: int = 0) -> list[tuple[str, Any]]:
+        self.admin.execute(partitioned(SETUP, partitions))
         for session in self.sessions.values():
             session.execute(f"BEGIN ISOLATION LEVEL {level}", prepare=False)
         history: list[tuple[str, Any]] = []
@@ -151,9 +155,10 @@ class Isolation(unittest.TestCase):
     def test_schedules_match_postgresql(self) -> None:
         ours, reference = self.player(SqlServer()), self.player(Postgres())
         for name, schedule in SCHEDULES.items():
+            count = 0 if name in UNPARTITIONED else PARTITIONS
             for level in LEVELS:
                 with self.subTest(name, level=level):
-                    self.assertEqual(ours.play(level, schedule), reference.play(level, schedule))
+                    self.assertEqual(ours.play(level, schedule, count), reference.play(level, schedule, 0 if name in ROW_MOVES else count))
 
     def test_a_writer_never_misses_a_new_index(self) -> None:
         """PostgreSQL reports the duplicate at every level, because its catalog ignores the snapshot."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any, TypeAlias
 
 from _query_generator import Generator
-from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome
 from queries import compare, run, statements
 
 EVERYTHING = "min_columnar_table_rows=0 min_parallel_table_rows=0"
@@ -83,6 +83,9 @@ class Modes(Case):
                     generated = [Generator(10_000 + number * GENERATED + seed).statement() for seed in range(GENERATED)]
                     self.assertEqual(compare(self.db, reference, generated, valid=True), 0)
                     self.assertEqual(compare(self.db, reference, written, valid=False), 0)
+                    # The expected operators are those of unpartitioned tables.
+                    if PARTITIONS:
+                        continue
                     joins = [node for node in explain(self.db, CORRELATED) if node.get("Join Type") == "Left"]
                     self.assertEqual(len(joins), 0 if "enable_decorrelation=off" in settings else 2)
                     used = set().union(*(operators(self.db, sql) for sql in written))

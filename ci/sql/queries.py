@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from _query_generator import Generator
-from judge.sql import Connection, Postgres, SqlServer, outcome
+from judge.sql import PARTITIONS, Connection, Postgres, SqlServer, outcome, partitioned
 from psycopg import pq
 
 UNSUPPORTED = {
@@ -40,7 +40,7 @@ SELECTIVE = [
 
 def statements(name: str) -> list[str]:
     lines = (Path(__file__).parent / "queries" / name).read_text().splitlines()
-    return [line for line in lines if not line.startswith("--")]
+    return [partitioned(line, PARTITIONS) for line in lines if not line.startswith("--")]
 
 
 def is_ordered(sql: str) -> bool:
@@ -170,7 +170,9 @@ def main() -> None:
         differences = compare(ours, reference, statements("compared.sql"), valid=False)
         for half in (generated[::2], ["analyze", *generated[1::2]]):
             differences += compare(ours, reference, half + SELECTIVE, valid=True)
-            check_plans(ours)
+            # The expected plans name unpartitioned tables.
+            if not PARTITIONS:
+                check_plans(ours)
         for sql in PARAMETERS:
             assert parameter_types(ours, sql) == parameter_types(reference, sql), sql
         for sql, feature in UNSUPPORTED.items():
