@@ -42,7 +42,8 @@ def partitioned(script: str, count: int) -> str:
 
     def expand(found: re.Match[str]) -> str:
         bounds = (f"{found[1]}_{n} PARTITION OF {found[1]} FOR VALUES WITH (MODULUS {count}, REMAINDER {n})" for n in range(count))
-        return found[0] if "partition by" in found[0].lower() else "; CREATE TABLE ".join([f"{found[0]} PARTITION BY HASH ({found[2]})", *bounds])
+        expanded = "; CREATE TABLE ".join([f"{found[0]} PARTITION BY HASH ({found[2]})", *bounds])
+        return found[0] if "partition by" in found[0].lower() else expanded
 
     return re.sub(r"(?i)create table (\w+) \((\w+)[^;]*\)", expand, script) if count else script
 

@@ -84,7 +84,7 @@ def two_groups(options: argparse.Namespace) -> None:
             writes = [[(peer, f"BEGIN; {own[count % 1000]}")] for peer, own in zip(peers, updates, strict=True)]
             return writes + [[(peer, sql) for peer in peers] for sql in ("PREPARE TRANSACTION 't'", "COMMIT PREPARED 't'")]
 
-        compare("two groups / two PostgreSQL servers", options.rounds, lambda: rate(options.seconds, ours), lambda: rate(options.seconds, theirs))
+        compare("two groups / PostgreSQL", options.rounds, lambda: rate(options.seconds, ours), lambda: rate(options.seconds, theirs))
         sessions, crossed = [db, endpoint.connect()], [own[0] for own in updates]
         for session, sql in zip(sessions, crossed, strict=True):
             session.execute(f"BEGIN; {sql}")

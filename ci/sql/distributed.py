@@ -147,7 +147,8 @@ class OneServer(unittest.TestCase):
             self.assertEqual(results, ["42P17"] * 2 + ["CREATE TABLE"] * 3)
             rows = dict(outcome(self.db, "SELECT tableoid::regclass::text, array_agg(k ORDER BY k) FROM s GROUP BY 1"))
             self.assertEqual(rows, {"s2": [1], "whole": [2], "s3": [3, 4], "s4": [5, 6, 7], "rest": [8, 9]})
-            self.assertEqual([outcome(self.db, sql) for sql in ("INSERT INTO s VALUES (3)", "DELETE FROM t WHERE k = 6")], ["23505", "23503"])
+            self.assertEqual(outcome(self.db, "INSERT INTO s VALUES (3)"), "23505")
+            self.assertEqual(outcome(self.db, "DELETE FROM t WHERE k = 6"), "23503")
 
     def test_full_memory_refuses_a_whole_commit_but_no_delete(self) -> None:
         self.engine("CONFIG", "SET", "maxmemory", 1)
@@ -192,7 +193,7 @@ def three_groups(nodes: int, archive: str = "", data: str = "") -> Iterator[tupl
 
 def pin(cluster: ShardedCluster, db: Connection, table: str) -> None:
     for number, group in enumerate(cluster.groups):
-        wait_for("a pin", lambda sql=f"ALTER TABLE {table}_{number} SET TABLESPACE {group}": outcome(db, sql) == "ALTER TABLE")
+        db.execute(f"ALTER TABLE {table}_{number} SET TABLESPACE {group}")
     cluster.wait_moved()
 
 
@@ -244,7 +245,7 @@ class Slow(unittest.TestCase):
             yield progress
         self.tpcc.check(endpoints[0])
 
-    def test_kills_isolated_leaders_and_a_rebalance(self) -> None:
+    def test_kills_paused_leaders_and_a_rebalance(self) -> None:
         with three_groups(3) as (cluster, endpoints), self.workloads(cluster, endpoints) as progress:
             for group in cluster.groups.values():
                 os.kill(sql_process(group.nodes[0].pid), signal.SIGKILL)
