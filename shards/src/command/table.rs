@@ -583,7 +583,9 @@ mod tests {
             if command.flags.has(Flags::WRITE) && !is_released(name) {
                 assert!(properties.level > FeatureLevel::OLDEST, "older members cannot replay {name}: give its row a `level`");
                 // Redis 8 knows the JSON commands, and a replica that does not cannot restore a document either.
-                assert!(properties.form == Form::Outcome || command.group == "json", "Redis and older replicas do not know {name}");
+                // A service's commands are never sent to a replica.
+                let is_exempt = command.group == "json" || command.flags.has(Flags::SERVICE);
+                assert!(properties.form == Form::Outcome || is_exempt, "Redis and older replicas do not know {name}");
             }
         }
     }

@@ -6,13 +6,16 @@ use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::{Category, Flags, Handler, Spread};
 use services::SERVICES;
-use store::Scope;
+use store::{FeatureLevel, Scope};
 
 /// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how long history is kept.
 const DANGEROUS: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.flush", "sql.destroy"];
 
 /// The commands that the audit log records.
 const AUDITED: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.define", "sm.flush"];
+
+/// The writes that the release of level 3 does not have.
+const LEVEL_4: &[&str] = &["sql.clock", "sql.finish", "sql.prepare", "sql.resolve", "sql.stores", "sql.sweep"];
 
 const COUNT: usize = {
     let (mut count, mut service) = (0, 0);
@@ -54,6 +57,7 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
         .categories(if contains(DANGEROUS, command.name) { &[Category::Dangerous] } else { &[] })
         .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
         .attributes(if contains(AUDITED, command.name) { &[Attribute::Audited] } else { &[] })
+        .level(if contains(LEVEL_4, command.name) { FeatureLevel::V4 } else { FeatureLevel::OLDEST })
         .group(group)
         .about("7.4.0", command.complexity)
         .says(command.syntax, command.summary)
