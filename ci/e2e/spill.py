@@ -234,11 +234,12 @@ class Spill(unittest.TestCase):
             (["--dir", directory, "--disk-limit", "1mb"], "for each core"),
             (["--dir", directory, "--disk-limit", "much"], "disk-limit"),
             (["--dir", directory, "--disk-limit", "1.5tb"], "such as 1500gb"),
-            (["--dir", directory, "--disk-limit", "100000000gb"], "ulimit -n"),
-            (["--dir", directory, "--disk-limit", "100000000gb"], "exceeds the size of the file system"),
             (["--dir", directory, "--disk-spill-all", "yes"], "needs --disk-limit"),
         ]:
             self.assertIn(error, self.tool("server", "--port", 0, *flags).stderr)
+        command = ["prlimit", "--nofile=1024", os.environ["COREWHEEL"], "server", "--port=0", "--dir", directory, "--disk-limit=1000000gb"]
+        refused = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False)
+        self.assertRegex(refused.stdout, "(?s)exceeds the size of the file system.*`ulimit -n` allows 1024")
 
 
 if __name__ == "__main__":
