@@ -4,8 +4,8 @@ RUN apt-get update && apt-get install -y --no-install-recommends build-essential
 WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel
-RUN cargo build --release --locked --manifest-path sql/Cargo.toml
-RUN cargo build --release --locked --manifest-path connect/Cargo.toml
+RUN cargo build --release --locked --manifest-path sql/Cargo.toml \
+    && cargo build --release --locked --manifest-path connect/Cargo.toml
 
 FROM debian:trixie-slim
 # S3 backups and trace export need CA certificates.
