@@ -79,6 +79,23 @@ class OneServer(unittest.TestCase):
         self.assertEqual(self.commands("INSERT INTO together SELECT k FROM t"), {"commit"})
         self.assertEqual(outcome(self.db, "SET corewheel.stores = 257;" + partitioned("CREATE TABLE w (k int)", 4)), "22023")
 
+    def test_attaching_moves_only_a_small_table(self) -> None:
+        self.db.execute("CREATE TABLE p (k int, v text) PARTITION BY LIST (k)")
+        # Only a commit outside the home store asks for a timestamp.
+        for mib, expected in ((7, {"clock", "commit"}), (9, {"commit"})):
+            self.db.execute(f"CREATE TABLE p{mib} AS SELECT {mib} AS k, repeat('x', 1 << 20) AS v FROM generate_series(1, {mib})")
+            self.db.execute(f"ALTER TABLE p ATTACH PARTITION p{mib} FOR VALUES IN ({mib})")
+            self.assertEqual(self.commands(f"INSERT INTO p VALUES ({mib}, '')"), expected)
+            self.assertEqual(outcome(self.db, f"SELECT sum(length(v)) FROM p WHERE k = {mib}"), [(mib << 20,)])
+
+    def test_a_store_limits_its_commits_in_progress(self) -> None:
+        locks = [f"SQL.LOCK busy 1 {number} 0 0 0 TRY 0 0 UPDATE WAIT k{number}".split() for number in range(4097)]
+        prepares = [f"SQL.PREPARE busy 1 {number} 0 0 0 0 0 MARK 0".split() for number in range(4097)]
+        with self.server.engine.client() as client:
+            replies = client.pipeline_raw(locks + prepares)
+        self.assertEqual([reply for reply in replies if reply.startswith(b"-")], [replies[-1]])
+        self.assertIn(b"at most 4096 commits in progress", replies[-1])
+
     def test_another_user_sees_no_sizes_and_cannot_pin(self) -> None:
         self.engine("ACL", "SETUSER", "ann", "on", ">pw", "role=read-write")
         ann = self.connect(user="ann", password="pw")
