@@ -99,7 +99,7 @@ impl Files {
     }
 
     pub(crate) fn blocking_file(&self, file: FileId) -> Option<Arc<dyn BlockingFile>> {
-        Some(self.open.get(file)?.clone())
+        Some(self.worker.as_ref()?.share(self.open.get(file)?.clone()))
     }
 
     /// Whether any request is in flight.

@@ -5,20 +5,48 @@
 
 use super::machine::{Locks, perform};
 use super::{Completion, OpenFile};
-use crate::file::{FileFailure, FileRequest};
+use crate::Aligned;
+use crate::file::{BlockingFile, FileFailure, FileRequest};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
 
 /// The backend's handle to the thread.
 pub(crate) struct Worker {
     /// Set to `None` to stop the thread.
-    jobs: Option<Sender<Job>>,
+    jobs: Option<Arc<Sender<Message>>>,
     finished: Arc<Finished>,
     thread: Option<JoinHandle<()>>,
+}
+
+enum Message {
+    Job(Job),
+    /// A reference to drop.
+    Release(Arc<dyn BlockingFile>),
+}
+
+/// A reference that may outlive [`FileRequest::Close`]. The thread drops it, because the last close of a deleted file frees its blocks,
+/// which takes tens of milliseconds.
+struct SharedFile {
+    file: Option<Arc<dyn BlockingFile>>,
+    thread: Weak<Sender<Message>>,
+}
+
+impl BlockingFile for SharedFile {
+    fn read(&self, at: u64, buffer: Aligned) -> Result<Aligned, FileFailure> {
+        self.file.as_ref().expect("taken only when dropped").read(at, buffer)
+    }
+}
+
+impl Drop for SharedFile {
+    fn drop(&mut self) {
+        if let (Some(file), Some(thread)) = (self.file.take(), self.thread.upgrade()) {
+            _ = thread.send(Message::Release(file));
+        }
+    }
 }
 
 /// A request and the open file that it targets.
@@ -52,12 +80,17 @@ impl Worker {
         let finished = Arc::new(Finished::default());
         let outbox = Arc::clone(&finished);
         let thread = Builder::new().name("files".to_owned()).spawn(move || work(&inbox, &outbox, &*wake_backend))?;
-        Ok(Worker { jobs: Some(jobs), finished, thread: Some(thread) })
+        Ok(Worker { jobs: Some(Arc::new(jobs)), finished, thread: Some(thread) })
     }
 
     pub(crate) fn submit(&self, job: Job) {
         let jobs = self.jobs.as_ref().expect("taken only when dropped");
-        assert!(jobs.send(job).is_ok(), "the file I/O thread has exited");
+        assert!(jobs.send(Message::Job(job)).is_ok(), "the file I/O thread has exited");
+    }
+
+    /// A reference to `file` that any thread can drop without blocking.
+    pub(crate) fn share(&self, file: Arc<dyn BlockingFile>) -> Arc<dyn BlockingFile> {
+        Arc::new(SharedFile { file: Some(file), thread: self.jobs.as_ref().map(Arc::downgrade).unwrap_or_default() })
     }
 
     pub(crate) fn has_done(&self) -> bool {
@@ -85,9 +118,16 @@ impl Drop for Worker {
     }
 }
 
-fn work(inbox: &Receiver<Job>, outbox: &Finished, wake_backend: &dyn Fn()) {
+fn work(inbox: &Receiver<Message>, outbox: &Finished, wake_backend: &dyn Fn()) {
     let mut locks = Locks::default();
-    while let Ok(Job { token, request, file, is_link }) = inbox.recv() {
+    for message in inbox {
+        let Job { token, request, file, is_link } = match message {
+            Message::Job(job) => job,
+            Message::Release(file) => {
+                drop(file);
+                continue;
+            }
+        };
         let buffer_bytes = request.buffer_bytes();
         let outcome = perform(request, is_link, file.as_deref(), &mut locks);
         // Drop before reporting, so that the file is closed by the time `Closed` is delivered.
@@ -97,5 +137,34 @@ fn work(inbox: &Receiver<Job>, outbox: &Finished, wake_backend: &dyn Fn()) {
         outbox.count.store(queue.len(), Ordering::Release);
         drop(queue);
         wake_backend();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Probe(Sender<Option<String>>);
+
+    impl BlockingFile for Probe {
+        fn read(&self, _: u64, buffer: Aligned) -> Result<Aligned, FileFailure> {
+            Ok(buffer)
+        }
+    }
+
+    impl Drop for Probe {
+        fn drop(&mut self) {
+            self.0.send(std::thread::current().name().map(str::to_owned)).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_shared_file_is_closed_by_the_thread_while_that_runs() {
+        let (worker, (sender, closers)) = (Worker::start(Arc::new(|| ())).unwrap(), mpsc::channel());
+        let [first, second] = [(); 2].map(|()| worker.share(Arc::new(Probe(sender.clone()))));
+        drop(first);
+        assert_eq!(closers.recv().unwrap().as_deref(), Some("files"));
+        drop((worker, second));
+        assert_eq!(closers.recv().unwrap().as_deref(), std::thread::current().name());
     }
 }

@@ -312,7 +312,10 @@ impl Io {
             let Segment { file, file_bytes, .. } = state.segments.remove(&number).expect("it was just listed");
             self.deletions += 1;
             self.submit(kernel, Pending::Close, FileRequest::Close { file: file.id });
-            self.submit(kernel, Pending::Unlink { file_bytes }, FileRequest::Unlink { path: file.path.clone() });
+            let path = file.path.clone();
+            // An open file would keep its space after the unlink.
+            drop(file);
+            self.submit(kernel, Pending::Unlink { file_bytes }, FileRequest::Unlink { path });
         }
         if self.compaction.is_none() {
             let is_urgent = self.deletions == 0 && (state.space.needs_compaction() || self.create_retry.is_some());
