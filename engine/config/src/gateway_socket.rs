@@ -4,6 +4,7 @@
 //! subject to the usual commands, ACLs, limits and metrics.
 
 use ring::digest::{SHA256, digest};
+use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use shards::wire::put_request;
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -110,6 +111,13 @@ impl GatewaySocket {
     /// The secret, which only the gateway may learn.
     pub fn secret(&self) -> &str {
         &self.secret
+    }
+
+    /// What other nodes present to this node's SQL query worker. It does not reveal the secret.
+    #[doc(hidden)]
+    pub fn worker_token(&self) -> String {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
+        hmac::sign(&key, b"worker").as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Checks the secret. Compares digests, so that timing does not reveal a partial match.

@@ -16,7 +16,7 @@ use shards::{Db, Slot};
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
 /// - `LEVEL` returns the feature level.
 /// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there are snapshots but no WAL.
-/// - `LOCATE store` returns the name of this group, and the core that owns the store.
+/// - `LOCATE store` returns the name of this group, the core that owns the store, the group's number and the query worker's token.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL.
 /// - `SCRAM user` returns the SCRAM verifier that the user was given last, or null.
@@ -39,9 +39,11 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.integer((ctx.settings().dir.is_some() && ctx.settings().ladder().level(Db(0)) == Level::None).into())
         }
         (b"LOCATE", 4) => {
-            reply.array(2);
+            reply.array(4);
             reply.bulk(ctx.settings().group_name().as_bytes());
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
+            reply.integer(ctx.shared().groups.view().map_or(0, |view| view.own.0.into()));
+            reply.bulk(ctx.settings().door.as_ref().map(|socket| socket.worker_token()).unwrap_or_default().as_bytes());
         }
         (b"LOGIN", 3) => {
             let Some(user) = conn.user.clone().filter(|_| conn.authenticated) else {

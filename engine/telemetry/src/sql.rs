@@ -6,13 +6,16 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// In the order of the report. Times are in nanoseconds.
-const METRICS: [Metric; 6] = [
+const METRICS: [Metric; 9] = [
     catalog::SQL_CONNECTIONS,
     catalog::SQL_STATEMENTS_TOTAL,
     catalog::SQL_STATEMENT_SECONDS_TOTAL,
     catalog::SQL_ERRORS_TOTAL,
     catalog::SQL_SERIALIZATION_FAILURES_TOTAL,
     catalog::SQL_DEADLOCKS_TOTAL,
+    catalog::SQL_QUERY_TASKS,
+    catalog::SQL_QUERY_SENT_BYTES_TOTAL,
+    catalog::SQL_QUERY_FALLBACKS_TOTAL,
 ];
 
 /// The last report, if there was one.

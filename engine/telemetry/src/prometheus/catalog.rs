@@ -145,6 +145,12 @@ metrics! {
     SQL_ERRORS_TOTAL: Counter "corewheel_sql_errors_total" [] "Errors sent to SQL clients.";
     SQL_SERIALIZATION_FAILURES_TOTAL: Counter "corewheel_sql_serialization_failures_total" [] "SQL errors with SQLSTATE 40001.";
     SQL_DEADLOCKS_TOTAL: Counter "corewheel_sql_deadlocks_total" [] "SQL errors with SQLSTATE 40P01.";
+    SQL_QUERY_TASKS: Gauge "corewheel_sql_query_tasks" []
+        "Tasks of distributed queries on this node.";
+    SQL_QUERY_SENT_BYTES_TOTAL: Counter "corewheel_sql_query_sent_bytes_total" []
+        "Size of the rows that this node's query tasks returned.";
+    SQL_QUERY_FALLBACKS_TOTAL: Counter "corewheel_sql_query_fallbacks_total" []
+        "Distributed queries that ran on this node alone instead.";
     REPLICAS: Gauge "corewheel_replicas" [] "Connected replicas.";
     REPLICATION_OFFSET_BYTES_TOTAL: Counter "corewheel_replication_offset_bytes_total" [] "Replication stream offset.";
     REPLICA_LAG_SECONDS: Gauge "corewheel_replica_lag_seconds" [replica] "Time since a replica's last acknowledgment.";
