@@ -59,6 +59,8 @@ pub(super) struct Cluster {
     pub(super) crashed: BTreeSet<Bytes>,
     /// Each step at which a fault struck, and whether that was after it.
     pub(super) struck: BTreeSet<(&'static str, bool, Fault)>,
+    /// By store.
+    pub(super) requests: BTreeMap<Bytes, usize>,
 }
 
 thread_local!(static CLUSTER: RefCell<Option<Cluster>> = const { RefCell::new(None) });
@@ -68,7 +70,7 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Cluster) -> T) -> T {
 }
 
 pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
-    let (groups, crashed, struck) = Default::default();
+    let (groups, crashed, struck, requests) = Default::default();
     CLUSTER.set(Some(Cluster {
         groups,
         started: Instant::now(),
@@ -78,6 +80,7 @@ pub(super) fn start(seed: u64, bug: Option<Bug>, is_periodic: bool) {
         has_faults: false,
         crashed,
         struck,
+        requests,
     }));
     tokio::spawn(async {
         loop {
@@ -224,6 +227,7 @@ pub(crate) async fn send(process: &str, request: &Bytes, is_sent: &mut bool) -> 
     let args = Vec::from_iter(decoder.decode()?.unwrap().list().unwrap().into_iter().map(|arg| arg.bytes().unwrap()));
     if is_alive() {
         *is_sent = true;
+        with(|cluster| *cluster.requests.entry(args[1].clone()).or_default() += 1);
         let is_cut_off = with(|cluster| cluster.strike(&args, false));
         let served = tokio::spawn(serve(args, is_cut_off));
         let reply = if is_cut_off { None } else { served.await.unwrap() };

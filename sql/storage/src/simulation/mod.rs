@@ -4,6 +4,7 @@
 
 mod checker;
 mod cluster;
+mod scaling;
 
 pub(crate) use cluster::send;
 
