@@ -61,20 +61,20 @@ def sql_process(server_pid: int) -> int:
 class Endpoint:
     """A port that speaks the PostgreSQL protocol."""
 
-    def __init__(self, port: int, user: str = "default") -> None:
-        self.port, self.user, self.password = port, user, ""
+    def __init__(self, port: int, user: str = "default", host: str = LOOPBACK) -> None:
+        self.host, self.port, self.user, self.password = host, port, user, ""
 
     @staticmethod
     def enable(node: Node) -> "Endpoint":
         """Turns SQL on for a member of a replica set that has not started yet."""
         node.flags += ["--sql-port", str(node.spare_port)]
-        return Endpoint(node.spare_port)
+        return Endpoint(node.spare_port, host=node.host)
 
     def dsn(self, dbname: str = "postgres") -> str:
-        return f"postgresql://{self.user}@{LOOPBACK}:{self.port}/{dbname}"
+        return f"postgresql://{self.user}@{self.host}:{self.port}/{dbname}"
 
     def env(self) -> dict[str, str]:
-        return dict(os.environ, PGHOST=LOOPBACK, PGPORT=str(self.port), PGUSER=self.user, PGPASSWORD=self.password, PGDATABASE="postgres")
+        return dict(os.environ, PGHOST=self.host, PGPORT=str(self.port), PGUSER=self.user, PGPASSWORD=self.password, PGDATABASE="postgres")
 
     def connect(self, **options: Any) -> Connection:
         options.setdefault("autocommit", True)

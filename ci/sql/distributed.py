@@ -10,7 +10,7 @@ import tempfile
 import threading
 import time
 import unittest
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -194,13 +194,16 @@ class OneServer(unittest.TestCase):
 
 
 @contextlib.contextmanager
-def three_groups(nodes: int, archive: str = "", data: str = "") -> Iterator[tuple[ShardedCluster, list[Endpoint]]]:
+def three_groups(
+    nodes: int, archive: str = "", data: str = "", last_flags: Sequence[str] = ()
+) -> Iterator[tuple[ShardedCluster, list[Endpoint]]]:
     """The first node of each group serves SQL, and can write to an archive or start from restored data."""
     cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=nodes, flags=["--set", "restore-point-every-s=1"])
     groups = {"main": cluster.first} | {name: cluster.create_group(name) for name in ("g1", "g2")}
     for name, group in groups.items():
         group.nodes[0].flags += ["--archive", f"{archive}/groups/{name}", "--archive-every-s", "1"] if archive else []
         group.nodes[0].dir = Path(data, name) if data else group.nodes[0].dir
+    groups["g2"].nodes[0].flags += last_flags
     endpoints = [Endpoint.enable(group.nodes[0]) for group in groups.values()]
     with cluster:
         for name in ("g1", "g2"):

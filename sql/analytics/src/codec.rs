@@ -163,7 +163,8 @@ enums! {
     Kind {
         Scan(read), Values(columns, rows), WorkTable(id, columns), Filter(condition), Map(columns), Expand(calls, columns, is_numbered),
         Join(join), Aggregate(aggregate), Distinct(keys), Window(windows), Sort(sort), Limit(limit, offset), Append(columns, sides),
-        Merge(columns, sides, order), Repeat(kind, all, counts), Recursion(id, all, columns, sides), Gather(workers)
+        Merge(columns, sides, order), Repeat(kind, all, counts), Recursion(id, all, columns, sides), Gather(workers),
+        OnWorker(worker), Receive(position, columns)
     }
     ExprKind {
         Literal(value), Column(id), Parameter(position), Call(function), Cast { explicit, typmod }, Compare(comparison),

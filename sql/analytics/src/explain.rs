@@ -10,7 +10,7 @@ use sql_types::quote_ident;
 use crate::batch::Column;
 use crate::error::Result;
 use crate::is_system;
-use crate::operator::{Aggregate, Join, JoinMethod, Kind, Operator, Sort, TableRead};
+use crate::operator::{Aggregate, Exchange, Join, JoinMethod, Kind, Operator, Sort, TableRead};
 use crate::rewrite::Columns;
 use crate::run::Execution;
 
@@ -20,11 +20,15 @@ struct Explainer<'a> {
     names: HashMap<ColumnId, String>,
     /// How often each table has been named, if columns need qualifiers.
     tables: Option<HashMap<String, usize>>,
+    /// The group of each worker, and the number of exchanges so far.
+    groups: Vec<String>,
+    stages: usize,
 }
 
 pub(crate) fn explain(plan: &Operator, outputs: Columns, execution: &Execution) -> Result<PlanNode> {
     let has_joins = !plan.all(&|operator| operator.inputs.len() < 2);
-    let (mut node, _) = Explainer { execution, names: HashMap::new(), tables: has_joins.then(HashMap::new) }.describe(plan, &outputs)?;
+    let mut explainer = Explainer { execution, names: HashMap::new(), tables: has_joins.then(HashMap::new), groups: Vec::new(), stages: 0 };
+    let (mut node, _) = explainer.describe(plan, &outputs)?;
     node.details
         .extend(Some(execution.spilled_bytes()).filter(|bytes| *bytes > 0).map(|bytes| ("Temporary File kB", (bytes >> 10).into())));
     Ok(node)
@@ -51,6 +55,9 @@ impl Explainer<'_> {
 
     /// Also returns the `needed` columns that the operator provides.
     fn describe(&mut self, operator: &Operator, needed: &Columns) -> Result<(PlanNode, Columns)> {
+        if let Kind::Exchange(Exchange::Collect(workers), _) = &operator.kind {
+            self.groups = workers.iter().map(|worker| worker.group.clone()).collect();
+        }
         let mut read = needed.clone();
         read.extend(operator.kind.expressions().into_iter().flat_map(Expr::typed_columns));
         let (mut inputs, mut provided) = (Vec::new(), Columns::new());
@@ -76,6 +83,8 @@ impl Explainer<'_> {
             }
             Kind::Scan(read) => self.scan(read, operator)?,
             Kind::Join(join) => self.join(join, PlanNode::new("", operator.estimate, inputs)),
+            Kind::OnWorker(_) => return Ok((inputs.remove(0), provided)),
+            Kind::Exchange(exchange, senders) => self.exchange(operator, exchange, senders, inputs),
             _ => self.other(operator, inputs),
         };
         (node.width, node.actual) = (row_width(provided.values().copied()), self.execution.measurement(operator));
@@ -147,6 +156,20 @@ impl Explainer<'_> {
         node
     }
 
+    fn exchange(&mut self, operator: &Operator, exchange: &Exchange, senders: &[usize], inputs: Vec<PlanNode>) -> PlanNode {
+        let (node_type, keys) = match exchange {
+            Exchange::Collect(_) => ("Collect", None),
+            Exchange::Broadcast => ("Broadcast", None),
+            Exchange::Shuffle(keys) => ("Shuffle", Some(("Hash Key", self.list(keys)))),
+        };
+        let mut groups = Vec::from_iter(senders.iter().map(|number| self.groups[*number].as_str()));
+        groups.sort_unstable();
+        self.stages += 1;
+        let details =
+            [("Stage", self.stages.into()), ("Groups", groups.into())].into_iter().chain(keys).chain(self.execution.note(operator));
+        PlanNode { details: details.collect(), ..PlanNode::new(node_type, operator.estimate, inputs) }
+    }
+
     fn other(&self, operator: &Operator, inputs: Vec<PlanNode>) -> PlanNode {
         let (title, mut details) = match &operator.kind {
             Kind::Values(columns, _) => (if columns.is_empty() { "Result" } else { "Values Scan" }.to_owned(), Vec::new()),
@@ -184,6 +207,7 @@ impl Explainer<'_> {
             Kind::Recursion(..) => ("Recursive Union".to_owned(), Vec::new()),
             Kind::Gather(workers) => ("Gather".to_owned(), vec![("Workers Planned", (*workers).into())]),
             Kind::Scan(_) | Kind::Filter(_) | Kind::Map(_) | Kind::Join(_) => Default::default(),
+            Kind::Exchange(..) | Kind::OnWorker(_) | Kind::Receive(..) => Default::default(),
         };
         details.retain(|(_, value)| value.as_array().is_none_or(|items| !items.is_empty()));
         let node_type = match &operator.kind {

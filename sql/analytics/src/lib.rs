@@ -8,6 +8,7 @@ mod batch;
 mod cache;
 mod catalog;
 mod codec;
+mod distributed;
 mod error;
 mod explain;
 mod operator;
@@ -24,7 +25,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_executor::{Context, ExplainOptions, PlanNode, PlanReport, QueryEngine, RowStream};
+use sql_executor::{Context, ExplainOptions, Instance, PlanNode, PlanReport, QueryEngine, RowStream};
 pub use sql_planner::STACK_SIZE;
 use sql_planner::schema::{Oid, Table, TableKind};
 use sql_planner::{OutputColumn, Query};
@@ -32,6 +33,7 @@ use sql_types::{Datum, MemoryPool, Result};
 use tokio::sync::Semaphore;
 
 use crate::cache::ColumnCache;
+pub use crate::distributed::QUERY_TASKS_MAX;
 use crate::operator::Tree;
 use crate::optimizer::Feedback;
 use crate::run::Execution;
@@ -48,6 +50,7 @@ struct Resources {
     workers: Arc<Semaphore>,
     /// Counts the bytes of temporary files.
     disk: OnceLock<Arc<MemoryPool>>,
+    network: distributed::Network,
 }
 
 /// Locks a mutex whose data stays usable if another session panicked.
@@ -70,12 +73,25 @@ impl Analytics {
     pub fn new() -> Self {
         let worker_count = std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
         let (cache, workers) = (Arc::new(ColumnCache::new()), Arc::new(Semaphore::new(worker_count)));
-        Self(Arc::new(Resources { cache, feedback: Feedback::default(), worker_count, workers, disk: OnceLock::new() }))
+        let (feedback, disk, network) = Default::default();
+        Self(Arc::new(Resources { cache, feedback, worker_count, workers, disk, network }))
+    }
+
+    /// Begins to run parts of other nodes' queries.
+    #[doc(hidden)]
+    pub fn start_worker(&self, instance: &Arc<Instance>) -> std::io::Result<()> {
+        distributed::serve(instance.clone(), self.0.clone())
+    }
+
+    /// The worker's tasks, the bytes that they have sent, and the distributed queries that ran in this process instead.
+    #[doc(hidden)]
+    pub fn metrics(&self) -> [u64; 3] {
+        self.0.network.metrics()
     }
 
     async fn plan(&self, query: &Query, context: &Arc<Context>, is_measured: bool) -> Result<(Tree, Arc<Execution>)> {
         sql_executor::leave_io_thread().await;
-        let execution = Execution::new(context.clone(), self.0.clone(), is_measured);
+        let execution = Arc::new(Execution::new(context.clone(), self.0.clone(), is_measured));
         let plan = optimizer::optimize(&query.plan, &execution).await?;
         Ok((if execution.tuning.round_trip { codec::round_trip(&plan, &**context)? } else { plan }, execution))
     }

@@ -55,6 +55,23 @@ pub(crate) enum Kind {
     Recursion(usize, bool, Vec<Column>, Vec<Vec<Expr>>),
     /// Runs its input on up to this many more threads. The result is unordered.
     Gather(usize),
+    /// Runs its input on the workers with these numbers, and sends their rows. The result is unordered.
+    Exchange(Exchange, Vec<usize>),
+    /// Has no rows on any other worker.
+    OnWorker(usize),
+    /// What an exchange becomes in the stage that reads it: the position among that stage's inputs, and its first columns.
+    Receive(usize, Vec<Column>),
+}
+
+/// Where the rows of a stage go.
+#[derive(Clone)]
+pub(crate) enum Exchange {
+    /// To the client's node. The operators below refer to these workers.
+    Collect(Arc<[sql_storage::Worker]>),
+    /// To every worker of the next stage.
+    Broadcast,
+    /// To one of those, by the hash of these values.
+    Shuffle(Vec<Expr>),
 }
 
 #[derive(Clone)]
@@ -132,6 +149,8 @@ impl Kind {
     pub(crate) fn expressions(&self) -> Vec<&Expr> {
         match self {
             Self::Scan(_) | Self::WorkTable(..) | Self::Lateral(..) | Self::Gather(_) => Vec::new(),
+            Self::Exchange(Exchange::Shuffle(keys), _) => keys.iter().collect(),
+            Self::Exchange(..) | Self::OnWorker(_) | Self::Receive(..) => Vec::new(),
             Self::Values(_, lists) | Self::Append(_, lists) | Self::Merge(_, lists, _) | Self::Recursion(.., lists) => {
                 lists.iter().flatten().collect()
             }
@@ -171,14 +190,36 @@ pub(crate) fn is_self_contained(expr: &Expr) -> bool {
     !expr.needs_io() && !expr.is_volatile() && expr.descendants().all(is_plain)
 }
 
+/// Whether an expression reads more of its session than the settings: its client, its sequences or its temporary schema.
+fn reads_session(expr: &Expr) -> bool {
+    const PREFIXES: [&str; 8] = ["current_query", "current_schema", "currval", "has_", "inet_client_", "lastval", "to_reg", "txid_"];
+    expr.descendants().any(|expr| match &expr.kind {
+        ExprKind::Call(function) if PREFIXES.iter().any(|prefix| function.name.starts_with(prefix)) => true,
+        ExprKind::Let(body) | ExprKind::Any(body) => reads_session(body),
+        _ => expr.ty.is_oid() && expr.ty != sql_types::Type::Oid,
+    })
+}
+
 impl Operator {
+    /// Whether another process may run the operator, apart from its inputs.
+    pub(crate) fn is_portable(&self) -> bool {
+        let filter = if let Kind::Scan(read) = &self.kind { read.filter.as_ref() } else { None };
+        self.is_self_contained() && !self.kind.expressions().into_iter().chain(filter).any(reads_session)
+    }
+
+    /// The operator and all below it.
+    pub(crate) fn descendants(&self) -> impl Iterator<Item = &Self> {
+        let mut pending = vec![self];
+        std::iter::from_fn(move || pending.pop().inspect(|own| pending.extend(own.inputs.iter().map(|input| &**input))))
+    }
+
     /// Whether any thread may run the operator, apart from its inputs.
     pub(crate) fn is_self_contained(&self) -> bool {
         let own = match &self.kind {
             Kind::Scan(TableRead { scan, filter, .. }) => !crate::is_system(&scan.table) && filter.iter().all(is_self_contained),
             Kind::Aggregate(aggregate) => aggregate.calls.iter().all(|(_, call)| call.function.routine().is_none()),
             Kind::Window(windows) => windows.iter().all(|(_, window)| window.call.function.routine().is_none()),
-            Kind::Lateral(..) | Kind::Lock(_) => false,
+            Kind::Lateral(..) | Kind::Lock(_) | Kind::Exchange(..) => false,
             _ => true,
         };
         own && self.kind.expressions().into_iter().all(is_self_contained)

@@ -21,6 +21,10 @@ pub(crate) struct Tuning {
     pub(crate) feedback: bool,
     /// Whether plans are encoded and decoded before they run.
     pub(crate) round_trip: bool,
+    pub(crate) distribution: bool,
+    /// For tests: even small and local tables are read by workers, and a worker's failure is never hidden.
+    pub(crate) always_distributes: bool,
+    pub(crate) min_distributed_rows: f64,
     pub(crate) min_columnar_rows: f64,
     pub(crate) min_parallel_rows: f64,
     /// Threads in addition to the statement's own.
@@ -39,6 +43,7 @@ impl Tuning {
         };
         let work_bytes = parse_size(context.hint("work_mem")).unwrap_or(usize::MAX);
         let workers = context.hint("max_parallel_workers_per_gather").parse().unwrap_or(0);
+        let always_distributes = is_enabled("debug_distribute_plans");
         Self {
             hash_join: is_enabled("enable_hashjoin"),
             nested_loop: is_enabled("enable_nestloop"),
@@ -51,6 +56,13 @@ impl Tuning {
             columnar_cache: is_enabled("enable_columnar_cache"),
             feedback: is_enabled("enable_cardinality_feedback"),
             round_trip: is_enabled("debug_serialize_plans"),
+            distribution: is_enabled("enable_distributed_queries"),
+            always_distributes,
+            min_distributed_rows: if always_distributes {
+                0.0
+            } else {
+                context.hint("min_distributed_rows").parse().unwrap_or(f64::INFINITY)
+            },
             min_columnar_rows: context.min_columnar_rows(),
             min_parallel_rows: context.hint("min_parallel_table_rows").parse().unwrap_or(f64::INFINITY),
             // An idle cursor would keep its workers from other queries.

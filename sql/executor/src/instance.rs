@@ -122,7 +122,10 @@ impl Instance {
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
-        let database = self.database(name).await?;
+        Ok(self.open_known(self.database(name).await?))
+    }
+
+    pub(crate) fn open_known(&self, database: Database) -> Arc<OpenDatabase> {
         let (oid, mut all) = (database.oid, lock(&self.open));
         let known = all.iter().position(|known| known.oid == oid).map(|position| all.remove(position));
         let opened = known.as_ref().and_then(|known| known.open.upgrade()).unwrap_or_else(|| {
@@ -132,7 +135,7 @@ impl Instance {
         let excess = all.iter().filter(|known| !known.is_open()).count().saturating_sub(IDLE_CATALOGS_MAX);
         all.extract_if(.., |known| !known.is_open()).take(excess).for_each(drop);
         all.push(KnownDatabase { oid, open: Arc::downgrade(&opened), catalog: opened.catalog.clone() });
-        Ok(opened)
+        opened
     }
 
     /// Returns the committed catalog in the snapshot of `transaction`.

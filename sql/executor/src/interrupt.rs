@@ -34,6 +34,10 @@ impl Canceller {
         self.0.cancelled.store(false, Ordering::SeqCst);
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         *lock(&self.0.deadline) = deadline;
+        self.interrupt(deadline)
+    }
+
+    pub(crate) fn interrupt(&self, deadline: Option<Instant>) -> Interrupt {
         Interrupt { signal: self.0.clone(), deadline, is_resumed: false }
     }
 }

@@ -22,6 +22,7 @@ mod advisory;
 mod catalog;
 mod context;
 mod ddl;
+mod delegation;
 mod dml;
 mod explain;
 mod functions;
@@ -60,6 +61,8 @@ pub use crate::catalog::Catalog;
 #[doc(hidden)]
 pub use crate::catalog::Property;
 pub use crate::context::Context;
+#[doc(hidden)]
+pub use crate::delegation::{Delegation, Scheme};
 pub use crate::dml::CopyIn;
 #[doc(hidden)]
 pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text};

@@ -65,6 +65,10 @@ impl Partitions {
         found.or(self.default)
     }
 
+    pub(crate) fn bounds(&self) -> impl Iterator<Item = (Oid, &PartitionBound)> {
+        self.all.iter().map(|(oid, bound)| (*oid, bound)).chain(self.default.map(|oid| (oid, &PartitionBound::Default)))
+    }
+
     fn key_of(&self, context: &Context, row: &[Datum]) -> Result<Row> {
         self.key.iter().map(|part| part.eval(row, &context.eval())).collect()
     }
@@ -91,8 +95,7 @@ impl Partitions {
             }
             _ => true,
         };
-        let all = self.all.iter().map(|(oid, bound)| (*oid, bound)).chain(self.default.map(|oid| (oid, &PartitionBound::Default)));
-        let kept = all.filter(|(oid, bound)| {
+        let kept = self.bounds().filter(|(oid, bound)| {
             conditions.iter().all(|(comparison, values)| values.iter().any(|value| may_hold(*oid, bound, *comparison, value)))
         });
         kept.map(|(oid, _)| oid).collect()

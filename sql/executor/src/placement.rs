@@ -71,7 +71,7 @@ impl Context {
         let stored = catalog.tables().filter(|table| matches!(table.kind, TableKind::Table | TableKind::MaterializedView(_)));
         for table in Vec::from_iter(stored.filter(|table| !catalog.objects().is_partitioned(table.oid))) {
             self.check_interrupt()?;
-            let (group, core) = match locations.entry(Place::of_storage(table.storage)) {
+            let (worker, core) = match locations.entry(Place::of_storage(table.storage)) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(store.locate(Place::of_storage(table.storage)).await?),
             };
@@ -81,7 +81,13 @@ impl Context {
             let [count, bytes] = size.map_or([Datum::Null, Datum::Null], |(count, bytes)| [count, bytes].map(|n| Datum::Int(n as i64)));
             let is_visible = self.resolve(None, &table.name).is_some_and(|found| found.oid == table.oid);
             let schema = if is_visible { String::new() } else { quote_ident(&table.schema) + "." };
-            rows.push(vec![(schema + &quote_ident(&table.name)).into(), group.clone().into(), Datum::Int(*core as i64), count, bytes]);
+            rows.push(vec![
+                (schema + &quote_ident(&table.name)).into(),
+                worker.group.clone().into(),
+                Datum::Int(*core as i64),
+                count,
+                bytes,
+            ]);
         }
         Ok(rows)
     }

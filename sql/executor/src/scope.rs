@@ -19,7 +19,7 @@ use crate::notifications::Signal;
 use crate::routines::{Bindings, RoutineCache};
 use crate::session::Cursors;
 use crate::settings::{Settings, Values};
-use crate::{Canceller, Catalog, Context, Instance, Notice, lock};
+use crate::{Canceller, Catalog, Context, Instance, Notice, Status, lock};
 
 pub(crate) const RESTARTS_MAX: usize = 1000;
 /// Per statement. They are sent when it ends.
@@ -170,6 +170,42 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    pub(crate) fn of_new_session(
+        instance: &Arc<Instance>,
+        database: Arc<OpenDatabase>,
+        (user, process_id): (User, i32),
+        settings: Settings,
+        transaction: Transaction,
+    ) -> Self {
+        let memory = instance.pool.memory(&user.name, instance.limits.memory_bytes);
+        let catalog = lock(&database.catalog).clone();
+        let (canceller, now, name) = (Canceller::default(), sql_types::now(), (catalog.database().oid, catalog.database().name.clone()));
+        let activity = Activity {
+            process_id,
+            database: name,
+            user: user.name.clone(),
+            backend_start: now,
+            state_change: now,
+            idle: Some(Status::Idle),
+            ..Activity::default()
+        };
+        let (interrupt, (events, routines, temporary_schema)) = (canceller.start_statement(None), Default::default());
+        let session = Arc::new(SessionState {
+            instance: instance.clone(),
+            database,
+            user,
+            process_id,
+            memory: memory.clone(),
+            variables: Mutex::new(Variables::new(settings)),
+            canceller,
+            events,
+            activity: Mutex::new(activity),
+            routines,
+            temporary_schema,
+        });
+        Self { session, transaction, catalog, interrupt, memory, transaction_time: now, statement_time: now, depth: (0, 0), bindings: None }
+    }
+
     pub(crate) fn context(&self) -> Arc<Context> {
         Context::new(self.clone(), Vec::new())
     }

@@ -105,11 +105,13 @@ impl Select {
     /// The query, if it would scan a table that is large enough for the query engine.
     async fn large_scan(&self, context: &Context) -> Result<Option<&Query>> {
         let Some((path, whole)) = self.path.as_ref().filter(|path| !path.uses_index()).zip(self.whole.as_deref()) else { return Ok(None) };
-        if path.rules.partitions.is_some() {
-            return Ok(None);
-        }
-        let rows = context.session().database.store.count(&layout::range(path.table().storage)).await?;
-        Ok((rows as f64 >= context.min_columnar_rows()).then_some(whole))
+        let scan = crate::Scan { path: path.clone(), columns: Vec::new() };
+        let rows = match path.rules.partitions {
+            None => context.stores().count(&layout::range(path.table().storage)).await? as f64,
+            Some(_) if scan.index_conditions(context).is_empty() => Box::pin(scan.statistics(context)).await?.rows,
+            Some(_) => return Ok(None),
+        };
+        Ok((rows >= context.min_columnar_rows()).then_some(whole))
     }
 
     pub(crate) async fn describe(&self, context: &Context) -> Result<Attempt<'_, PlanNode>> {

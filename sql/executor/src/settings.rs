@@ -118,11 +118,13 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
 const HINTS: &[(&str, &str)] = &[
     ("constraint_exclusion", "partition"),
     ("cursor_tuple_fraction", "0.1"),
+    ("debug_distribute_plans", "off"),
     ("debug_serialize_plans", "off"),
     ("effective_cache_size", "4GB"),
     ("enable_cardinality_feedback", "on"),
     ("enable_columnar_cache", "on"),
     ("enable_decorrelation", "on"),
+    ("enable_distributed_queries", "on"),
     ("enable_hashagg", "on"),
     ("enable_hashjoin", "on"),
     ("enable_incremental_sort", "on"),
@@ -142,6 +144,7 @@ const HINTS: &[(&str, &str)] = &[
     ("maintenance_work_mem", "64MB"),
     ("max_parallel_workers_per_gather", "8"),
     ("min_columnar_table_rows", "256"),
+    ("min_distributed_rows", "10000"),
     ("min_parallel_table_rows", "100000"),
     ("plan_cache_mode", "auto"),
     ("random_page_cost", "4"),
@@ -293,6 +296,13 @@ impl Settings {
             "permission denied to set parameter \"session_replication_role\""
         );
         Ok(Self::starting_with(settings.after_commit))
+    }
+
+    /// The parameters of a session in another process, which has validated them.
+    pub(crate) fn copied(user: &User, all: &[(String, String)], identity: Identity) -> Result<Self> {
+        let mut values = Values { identity, ..Values::clone(&Self::new(user, 0, &[])?.current) };
+        all.iter().try_for_each(|(name, value)| values.store(name, value))?;
+        Ok(Self::starting_with(Arc::new(values)))
     }
 
     /// Applies `-c name=value` and `--name=value`, as in `PGOPTIONS`. A backslash escapes the next character.

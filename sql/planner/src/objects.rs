@@ -226,7 +226,7 @@ pub enum Strategy {
     Hash,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PartitionBound {
     Default,
     List(Vec<Constant>),

@@ -78,7 +78,7 @@ fn run() -> Result<(), Box<dyn Error>> {
         builder.worker_threads(std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2 + 1));
     }
     // Each session may compute on one thread, and leave a cancelled parse behind on another.
-    builder.max_blocking_threads(2 * setup.connections_max);
+    builder.max_blocking_threads(2 * setup.connections_max + sql_analytics::QUERY_TASKS_MAX);
     let runtime = builder.thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;
     println!("{}", serde_json::to_string(&runtime.block_on(async { start(setup) })?)?);
     input.map_while(Result::ok).for_each(|line| configure_log(&line));

@@ -56,10 +56,12 @@ impl Server {
         let storage =
             Storage::new(Config { socket: setup.socket.clone(), secret: setup.secret.clone(), is_replica_set: setup.is_replica_set })?;
         let limits = Limits { statement_timeout_ms: setup.statement_timeout_s * 1000, memory_bytes: setup.query_memory_mib << 20 };
-        let instance = Instance::with_pool(storage.clone(), Arc::new(Analytics::new()), limits, MemoryPool::new(setup.memory_mib << 20));
+        let analytics = Arc::new(Analytics::new());
+        let instance = Instance::with_pool(storage.clone(), analytics.clone(), limits, MemoryPool::new(setup.memory_mib << 20));
+        analytics.start_worker(&instance)?;
         let (certificates, clients, metrics) = Default::default();
         let server = Arc::new(Server { setup, storage, certificates, instance, clients, next_process_id: 1.into(), metrics });
-        tokio::spawn(server.clone().report_metrics());
+        tokio::spawn(server.clone().report_metrics(analytics));
         tokio::spawn(server.clone().revoke_sessions());
         Ok(server)
     }
@@ -74,11 +76,12 @@ impl Server {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn report_metrics(self: Arc<Server>) {
+    async fn report_metrics(self: Arc<Server>, analytics: Arc<Analytics>) {
         let Metrics { statements, statement_ns, errors, serialization_failures, deadlocks } = &self.metrics;
         loop {
             let mut values = vec![self.clients().len() as u64];
             values.extend([statements, statement_ns, errors, serialization_failures, deadlocks].map(|counter| counter.load(Relaxed)));
+            values.extend(analytics.metrics());
             _ = self.storage.report_metrics(&values).await;
             _ = self.storage.check_feature_level().await;
             tokio::time::sleep(POLL_INTERVAL).await;

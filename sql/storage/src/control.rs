@@ -200,6 +200,10 @@ impl Storage {
         self.call_node(values.iter().copied().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
     }
 
+    pub(crate) fn config(&self) -> &Config {
+        &self.0.config
+    }
+
     async fn call_node(&self, args: Args) -> Result<Reply> {
         self.0.node.call(&[args.request()], Delivery::Pipelined).await
     }

@@ -15,6 +15,7 @@ mod simulation;
 mod sorted_rows;
 mod store;
 mod transaction;
+mod workers;
 mod write_buffer;
 
 pub use control::{Identity, Storage, TlsSettings, User};
@@ -32,6 +33,8 @@ pub use transaction::{
 pub use transaction::{KeyCounts, RangeVersion};
 #[doc(hidden)]
 pub use transaction::{LockedRow, Nested};
+#[doc(hidden)]
+pub use workers::Worker;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

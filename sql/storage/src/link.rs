@@ -162,29 +162,19 @@ impl Link {
     async fn connect(&self) -> io::Result<Connection> {
         if self.config.is_replica_set && !matches!(self.target, Target::ThisNode) {
             let (mut tunnel, greeting) = match self.slot.get() {
-                Some(slot) => self.open(".route", &[&b"S"[..], &slot.to_be_bytes()].concat()).await?,
-                None => self.open(".leader", &[]).await?,
+                Some(slot) => Connection::open(&self.config, ".route", &[&b"S"[..], &slot.to_be_bytes()].concat()).await?,
+                None => Connection::open(&self.config, ".leader", &[]).await?,
             };
             if greeting != "ME" {
                 return self.attach(&mut tunnel).await.map(|_| tunnel);
             }
         }
-        let (mut connection, _) = self.open("", &[]).await?;
+        let (mut connection, _) = Connection::open(&self.config, "", &[]).await?;
         if let Some(core) = self.attach(&mut connection).await? {
-            (connection, _) = self.open(&format!(".{core}"), &[]).await?;
+            (connection, _) = Connection::open(&self.config, &format!(".{core}"), &[]).await?;
             self.attach(&mut connection).await?;
         }
         Ok(connection)
-    }
-
-    async fn open(&self, suffix: &str, route: &[u8]) -> io::Result<(Connection, Bytes)> {
-        let stream = UnixStream::connect(format!("\0{}{suffix}", self.config.socket)).await?;
-        let mut connection = Connection { stream, decoder: Decoder::default() };
-        connection.stream.write_all(&[&Args::of(&["GATEWAY", "OPEN", &self.config.secret]).request(), route].concat()).await?;
-        match connection.receive().await? {
-            Reply::Bytes(greeting) => Ok((connection, greeting)),
-            other => Err(io::Error::other(format!("{other:?}"))),
-        }
     }
 
     /// Gets access to the store, if that is the target, and returns its core.
@@ -195,12 +185,22 @@ impl Link {
     }
 }
 
-struct Connection {
-    stream: UnixStream,
+pub(crate) struct Connection {
+    pub(crate) stream: UnixStream,
     decoder: Decoder,
 }
 
 impl Connection {
+    pub(crate) async fn open(config: &Config, suffix: &str, route: &[u8]) -> io::Result<(Connection, Bytes)> {
+        let stream = UnixStream::connect(format!("\0{}{suffix}", config.socket)).await?;
+        let mut connection = Connection { stream, decoder: Decoder::default() };
+        connection.stream.write_all(&[&Args::of(&["GATEWAY", "OPEN", &config.secret]).request(), route].concat()).await?;
+        match connection.receive().await? {
+            Reply::Bytes(greeting) => Ok((connection, greeting)),
+            other => Err(io::Error::other(format!("{other:?}"))),
+        }
+    }
+
     fn is_open(&self) -> bool {
         self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }

@@ -2,7 +2,7 @@
 
 use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply};
-use crate::{Config, lock};
+use crate::{Config, Worker, lock};
 use sql_types::Result;
 use std::sync::{Arc, Mutex};
 
@@ -64,6 +64,8 @@ pub(crate) struct Store {
     pub(crate) renewal_link: Link,
     /// The transactions whose decisions this store no longer has to keep.
     pub(crate) applied: Mutex<Vec<TransactionId>>,
+    /// Where it was last found, and when.
+    pub(crate) worker: Mutex<Option<(tokio::time::Instant, Worker)>>,
     /// The last known epoch, and the newest revision known to be durable in it.
     known: Mutex<(u64, u64)>,
 }
@@ -71,7 +73,7 @@ pub(crate) struct Store {
 impl Store {
     pub(crate) fn new(config: &Arc<Config>, name: String) -> Store {
         let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.clone())));
-        Store { name, link, renewal_link, applied: Mutex::default(), known: Mutex::default() }
+        Store { name, link, renewal_link, applied: Mutex::default(), worker: Mutex::default(), known: Mutex::default() }
     }
 
     pub(crate) fn epoch(&self) -> u64 {

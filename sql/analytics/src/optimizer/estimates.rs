@@ -236,7 +236,13 @@ impl<'a> Estimates<'a> {
     }
 
     pub(super) fn table_rows(&self, scan: &TableScan) -> f64 {
-        self.firsts.get(&scan.first).map_or(0.0, |address| self.scans[address].statistics.rows)
+        let own = self.firsts.get(&scan.first).map(|address| &self.scans[address]);
+        own.or_else(|| self.stored().find(|partition| partition.table.oid == scan.table.oid)).map_or(0.0, |found| found.statistics.rows)
+    }
+
+    /// The tables and partitions that the plan reads, without system tables.
+    pub(super) fn stored(&self) -> impl Iterator<Item = &Relation> {
+        self.scans.values().flat_map(|own| own.partitions.iter().chain([own])).filter(|own| own.path.as_ref().is_some_and(Scan::is_stored))
     }
 
     /// The size of one stored row from each table that a plan reads.

@@ -52,20 +52,37 @@ struct Stages {
     results: Vec<(ColumnId, Expr)>,
 }
 
+/// An aggregate over parts of its input, and how to combine its results.
+pub(super) struct Split {
+    pub(super) partial: Tree,
+    /// The keys in terms of the partial results.
+    pub(super) keys: Vec<(ColumnId, Expr)>,
+    stages: Stages,
+}
+
+/// How floats may be summed. The last digits of the result depend on the order.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Floats {
+    InOrder,
+    InAnyOrder,
+}
+
 impl Stages {
-    /// Sums of floats are left out, because their results depend on the order of the rows.
-    fn add(&mut self, id: ColumnId, call: &AggregateCall) -> Option<()> {
+    fn add(&mut self, id: ColumnId, call: &AggregateCall, floats: Floats) -> Option<()> {
+        let is_float = floats == Floats::InAnyOrder && call.args.iter().all(|arg| matches!(arg.ty, Type::Float4 | Type::Float8));
         let is_exact = call.args.iter().all(|arg| matches!(arg.ty, Type::Int2 | Type::Int4 | Type::Int8 | Type::Numeric));
-        let named = |name| Some(AggregateCall { filter: call.filter.clone(), ..plain_call(name, call.args.clone())? });
+        let args = || call.args.iter().map(|arg| if is_float { cast(arg.clone(), Type::Float8) } else { arg.clone() }).collect();
+        let named = |name| Some(AggregateCall { filter: call.filter.clone(), ..plain_call(name, args())? });
         let result = match call.function.name {
             _ if call.distinct || !call.order.is_empty() || call.function.routine().is_some() => return None,
             "count" => self.combine(call.clone(), "sum")?,
-            "sum" if is_exact => self.combine(call.clone(), "sum")?,
-            "avg" if is_exact => {
-                let operands = vec![self.combine(named("sum")?, "sum")?, self.combine(named("count")?, "sum")?];
-                Expr::new(ExprKind::Call(resolve_operator("/", &[Type::Numeric; 2]).ok()?), operands, Type::Numeric)
+            "sum" if is_exact || is_float => self.combine(call.clone(), "sum")?,
+            "avg" if is_exact || is_float => {
+                let ty = call.function.ret;
+                let operands = vec![self.combine(named("sum")?, "sum")?, cast(self.combine(named("count")?, "sum")?, ty)];
+                Expr::new(ExprKind::Call(resolve_operator("/", &[ty; 2]).ok()?), operands, ty)
             }
-            name @ ("min" | "max" | "bool_and" | "bool_or" | "every") => self.combine(call.clone(), name)?,
+            name @ ("min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or") => self.combine(call.clone(), name)?,
             _ => return None,
         };
         self.results.push((id, cast(result, call.function.ret)));
@@ -130,35 +147,50 @@ impl Optimizer<'_> {
             Kind::Scan(read) if read.is_columnar => self.estimates.table_rows(&read.scan),
             Kind::Filter(_) | Kind::Map(_) | Kind::Join(Join { method: JoinMethod::BuildRight, .. }) => self.shared_rows(&plan.inputs[0]),
             Kind::Join(Join { method: JoinMethod::BuildLeft, .. }) => self.shared_rows(&plan.inputs[1]),
+            Kind::Append(..) if plan.inputs.iter().all(|input| matches!(input.kind, Kind::Scan(_))) => {
+                plan.inputs.iter().map(|input| self.shared_rows(input)).sum()
+            }
             _ => -1.0,
         }
     }
 
     fn in_parallel(&self, input: &Tree, keys: &Keys, calls: &Calls) -> Option<Tree> {
-        let (workers, mut stages) = (self.tuning.workers.min(self.estimates.workers()), Stages::default());
+        let workers = self.tuning.workers.min(self.estimates.workers());
         if workers == 0 || self.shared_rows(input) < self.tuning.min_parallel_rows {
             return None;
         }
-        calls.iter().try_for_each(|(id, call)| stages.add(*id, call))?;
+        let steps = self.split(input, keys, calls, Floats::InOrder)?;
+        let Estimate { rows, total, .. } = steps.partial.estimate;
+        if !steps.partial.all(&Operator::is_self_contained) || rows * REDUCTION_MIN > input.estimate.rows.max(self.shared_rows(input)) {
+            return None;
+        }
+        // The cost stays that of the work, not of the time, so that a plan does not win by using more threads.
+        let estimate = Estimate { rows, startup: total, total: total + cost::GATHER };
+        Some(self.combine(operator(Kind::Gather(workers), vec![steps.partial.clone()], estimate), steps))
+    }
+
+    /// `None` if some call needs all rows of its group at once.
+    pub(super) fn split(&self, input: &Tree, keys: &Keys, calls: &Calls, floats: Floats) -> Option<Split> {
+        let mut stages = Stages::default();
+        calls.iter().try_for_each(|(id, call)| stages.add(*id, call, floats))?;
         let (partial_keys, keys): (Vec<_>, Vec<_>) = keys
             .iter()
             .map(|(id, key)| (new_column(), *id, key))
             .map(|(own, id, key)| ((own, key.clone()), (id, Expr::column(own, key.ty))))
             .unzip();
         let mut partial = self.group(input.clone(), partial_keys, &stages.partial, 0);
-        let Estimate { rows, total, .. } = partial.estimate;
-        if !partial.all(&Operator::is_self_contained) || rows * REDUCTION_MIN > input.estimate.rows.max(self.shared_rows(input)) {
-            return None;
-        }
         let own = Arc::make_mut(&mut partial);
         if let Kind::Aggregate(aggregate) = &mut own.kind {
             (aggregate.is_partial, own.signature) = (true, None);
         }
-        // The cost stays that of the work, not of the time, so that a plan does not win by using more threads.
-        let gather = operator(Kind::Gather(workers), vec![partial], Estimate { rows, startup: total, total: total + cost::GATHER });
-        let mut combined = self.group(gather, keys, &stages.combining, 0);
-        Arc::make_mut(&mut combined).estimate.rows = rows;
-        Some(map(combined, stages.results))
+        Some(Split { partial, keys, stages })
+    }
+
+    /// Finishes an aggregate, given the results of all its parts.
+    pub(super) fn combine(&self, parts: Tree, Split { partial, keys, stages }: Split) -> Tree {
+        let mut combined = self.group(parts, keys, &stages.combining, 0);
+        Arc::make_mut(&mut combined).estimate.rows = partial.estimate.rows;
+        map(combined, stages.results)
     }
 
     /// Reads each `min` and `max` from the start or the end of an index.

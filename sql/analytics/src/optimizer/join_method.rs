@@ -13,7 +13,7 @@ use crate::operator::{Join, JoinMethod, Kind, Operator, Tree};
 use crate::rewrite::{reads_work_table, split_keys};
 
 /// The least memory assumed for a held row, for deciding whether a join that cannot spill is safe.
-const ROW_BYTES: f64 = 200.0;
+pub(super) const ROW_BYTES: f64 = 200.0;
 /// The least part of its left input that an anti join is assumed to return.
 const UNMATCHED_MIN: f64 = 0.02;
 

@@ -5,6 +5,7 @@
 
 mod access;
 mod cost;
+mod distribution;
 mod estimates;
 mod feedback;
 mod grouping;
@@ -22,6 +23,7 @@ use sql_planner::locking::{TableLock, recheck};
 use sql_planner::{ColumnId, Expr, Node, Plan, SortKey};
 use sql_types::{Datum, Error};
 
+use self::distribution::{Distributor, Locations};
 use self::estimates::{Estimates, as_scan};
 pub(crate) use self::feedback::Feedback;
 use crate::error::{Failure, Result};
@@ -72,10 +74,13 @@ fn optimize_at<'a>(plan: &'a Plan, execution: &'a Execution, depth: usize) -> Bo
         let (context, tuning) = (&*execution.context, &execution.tuning);
         let plan = rewrite::simplify(plan.clone(), context, tuning.decorrelation);
         let estimates = Estimates::collect(&plan, execution, depth).await?;
+        let locations = if depth == 0 { Locations::find(&estimates, execution).await? } else { None };
         let (known, steps, failure) = Default::default();
         let optimizer = Optimizer { context, tuning, estimates: &estimates, known, steps, failure };
         let best = optimizer.search(&plan, &Goal { fraction: if context.is_suspendable() { UNKNOWN_FRACTION } else { 1.0 }, ..ALL });
-        best.ok_or_else(|| optimizer.failure.take().map_or_else(|| Failure::internal("the optimizer found no plan"), Failure))
+        let best =
+            best.ok_or_else(|| optimizer.failure.take().map_or_else(|| Failure::internal("the optimizer found no plan"), Failure))?;
+        Ok(if let Some(locations) = &locations { Distributor { optimizer: &optimizer, locations }.distribute(&best) } else { best })
     })
 }
 

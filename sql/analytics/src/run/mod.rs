@@ -7,6 +7,7 @@ mod accumulators;
 mod advice;
 mod aggregate;
 mod evaluate;
+mod exchange;
 mod groups;
 mod hash_table;
 mod join;
@@ -47,6 +48,10 @@ pub(crate) struct Execution {
     pub(crate) resources: Arc<Resources>,
     /// By the operator's address. Only `EXPLAIN ANALYZE` has them.
     measurements: Option<Mutex<HashMap<usize, Measurement>>>,
+    /// More lines for the operators in `EXPLAIN ANALYZE`.
+    notes: Mutex<HashMap<usize, (&'static str, serde_json::Value)>>,
+    /// Set if this is a part of another process's query.
+    task: Option<exchange::Task>,
     spill_file: Mutex<Option<Arc<SpillFile>>>,
     steps: AtomicUsize,
 }
@@ -90,9 +95,10 @@ fn project(input: Batches, positions: Vec<usize>) -> Batches {
 }
 
 impl Execution {
-    pub(crate) fn new(context: Arc<Context>, resources: Arc<Resources>, is_measured: bool) -> Arc<Self> {
+    pub(crate) fn new(context: Arc<Context>, resources: Arc<Resources>, is_measured: bool) -> Self {
         let (tuning, measurements) = (Tuning::new(&context), is_measured.then(Mutex::default));
-        Arc::new(Self { context, tuning, resources, measurements, spill_file: Mutex::default(), steps: AtomicUsize::new(0) })
+        let (notes, spill_file, steps) = Default::default();
+        Self { context, tuning, resources, measurements, notes, task: None, spill_file, steps }
     }
 
     /// The values of expressions for each row of a plan.
@@ -102,6 +108,28 @@ impl Execution {
 
     pub(crate) fn measurement(&self, operator: &Operator) -> Option<Measurement> {
         Some(lock(self.measurements.as_ref()?).get(&std::ptr::from_ref(operator).addr()).copied().unwrap_or_default())
+    }
+
+    pub(crate) fn is_measured(&self) -> bool {
+        self.measurements.is_some()
+    }
+
+    /// Adds what a worker has measured, by the operator's address.
+    pub(crate) fn add_measurements(&self, measured: &[(usize, Measurement)]) {
+        let Some(mut all) = self.measurements.as_ref().map(lock) else { return };
+        for (address, Measurement { loops, rows, startup, total }) in measured.iter().copied() {
+            let sum = all.entry(address).or_default();
+            *sum =
+                Measurement { loops: sum.loops + loops, rows: sum.rows + rows, startup: sum.startup + startup, total: sum.total + total };
+        }
+    }
+
+    pub(crate) fn annotate(&self, operator: &Tree, label: &'static str, value: serde_json::Value) {
+        lock(&self.notes).extend(self.is_measured().then_some((Arc::as_ptr(operator).addr(), (label, value))));
+    }
+
+    pub(crate) fn note(&self, operator: &Operator) -> Option<(&'static str, serde_json::Value)> {
+        lock(&self.notes).get(&std::ptr::from_ref(operator).addr()).cloned()
     }
 
     pub(crate) fn spilled_bytes(&self) -> usize {
@@ -155,7 +183,9 @@ impl Execution {
                 rows.fetch_add(batch.rows, Relaxed);
                 sink.send(batch).await;
             }
-            if let (1, Some(signature)) = (unfinished.fetch_sub(1, std::sync::atomic::Ordering::AcqRel), operator.signature) {
+            // A task sees only some of the rows.
+            let signature = operator.signature.filter(|_| execution.task.is_none());
+            if let (1, Some(signature)) = (unfinished.fetch_sub(1, std::sync::atomic::Ordering::AcqRel), signature) {
                 execution.resources.feedback.record(signature, operator.estimate.rows, rows.load(Relaxed) as f64);
             }
             Ok(())
@@ -175,6 +205,8 @@ impl Frame {
             Kind::Map(columns) => self.map(input, columns, outputs)?,
             Kind::Join(join) => self.join(join, &operator.inputs, outputs)?,
             Kind::Aggregate(aggregate) => self.aggregate(aggregate, input, outputs)?,
+            Kind::Append(columns, sides) => self.append(&operator.inputs, sides, positions(outputs, columns)?)?,
+            Kind::OnWorker(worker) => return self.on_worker(*worker, input, outputs),
             _ => parallel::share(self.with_streams(1).start_serial(operator, outputs)?, self.streams),
         };
         let progress = Arc::new([0, streams.len()].map(AtomicUsize::new));
@@ -195,12 +227,13 @@ impl Frame {
             Kind::Sort(sort) => self.sort(sort, input, outputs),
             Kind::Limit(limit, offset) => self.limit(input, [limit.clone(), offset.clone()], outputs),
             Kind::Lock(locks) => self.lock(input, locks, outputs),
-            Kind::Append(columns, sides) => self.append(&operator.inputs, sides, positions(outputs, columns)?),
             Kind::Merge(columns, sides, order) => self.merge(&operator.inputs, columns, sides, order, outputs),
             Kind::Repeat(kind, all, counts) => self.repeat(input, *kind, *all, counts, outputs),
             Kind::Recursion(_, _, columns, _) => Ok(project(self.recursion(operator), positions(outputs, columns)?)),
             Kind::Gather(workers) => Ok(self.gather(input, *workers, outputs)),
-            Kind::Scan(_) | Kind::Filter(_) | Kind::Map(_) | Kind::Join(_) | Kind::Aggregate(_) => {
+            Kind::Exchange(..) => Ok(self.exchange(operator, outputs)),
+            Kind::Receive(input, columns) => Ok(project(self.receive(*input)?, positions(outputs, columns)?)),
+            Kind::Scan(_) | Kind::Filter(_) | Kind::Map(_) | Kind::Join(_) | Kind::Aggregate(_) | Kind::Append(..) | Kind::OnWorker(_) => {
                 self.stream(operator, &references(outputs))
             }
         }

@@ -10,14 +10,16 @@ use crate::error::{Failure, Result};
 use crate::operator::{Kind, Tree};
 
 impl Frame {
-    pub(super) fn append(&self, inputs: &[Tree], sides: &[Vec<Expr>], positions: Vec<usize>) -> Result<Batches> {
-        let streams = inputs.iter().zip(sides).map(|(input, side)| {
+    pub(super) fn append(&self, inputs: &[Tree], sides: &[Vec<Expr>], positions: Vec<usize>) -> Result<Vec<Batches>> {
+        let mut outputs = Vec::from_iter((0..self.streams).map(|_| Vec::new()));
+        for (input, side) in inputs.iter().zip(sides) {
             let is_needed = |position: &usize| positions.contains(position) || side[*position].is_volatile();
             let computed: Vec<_> = (0..side.len()).filter(is_needed).collect();
-            let values = self.stream(input, &Vec::from_iter(computed.iter().map(|position| side[*position].clone())))?;
-            Ok(project(values, positions.iter().map(|position| computed.partition_point(|own| own < position)).collect()))
-        });
-        Ok(stream::iter(streams.collect::<Result<Vec<_>>>()?).flatten().boxed())
+            let streams = self.values(input, &Vec::from_iter(computed.iter().map(|position| side[*position].clone())))?;
+            let places = Vec::from_iter(positions.iter().map(|position| computed.partition_point(|own| own < position)));
+            outputs.iter_mut().zip(streams).for_each(|(output, values)| output.push(project(values, places.clone())));
+        }
+        Ok(outputs.into_iter().map(|parts| stream::iter(parts).flatten().boxed()).collect())
     }
 
     pub(super) fn distinct(&self, input: &Tree, keys: &[Expr], outputs: &[Column]) -> Result<Batches> {

@@ -38,7 +38,7 @@ pub struct Estimate {
 }
 
 /// What an operator did, summed over all the times that it ran.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Measurement {
     /// How often it was started.
     pub loops: u64,

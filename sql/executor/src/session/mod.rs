@@ -11,7 +11,7 @@ mod transaction;
 mod utility;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use sql_storage::{Isolation, User};
@@ -23,8 +23,8 @@ pub(crate) use self::parsing::reserve;
 use self::prepared::{Arguments, Source};
 pub use self::prepared::{Parsed, Prepared};
 use self::transaction::OpenTransaction;
-use crate::activity::{Activity, Events};
-use crate::scope::{Scope, SessionState, Variables};
+use crate::activity::Events;
+use crate::scope::Scope;
 use crate::settings::{REPORTED, Settings, Values};
 use crate::usage::Execution;
 use crate::{Canceller, Context, CopyIn, Field, Instance, Notice, Outcome, Row, Tag, lock};
@@ -74,49 +74,14 @@ impl Session {
     /// Fails if the database does not exist or an option is invalid.
     pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
         let Login { user, database, process_id, options } = login;
-        let variables = Mutex::new(Variables::new(Settings::new(&user, instance.limits.statement_timeout_ms, &options)?));
+        let settings = Settings::new(&user, instance.limits.statement_timeout_ms, &options)?;
         instance.storage.check_feature_level().await?;
-        let (database, memory) = (instance.open(&database).await?, instance.pool.memory(&user.name, instance.limits.memory_bytes));
+        let database = instance.open(&database).await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
-        let catalog = lock(&database.catalog).clone();
-        let (canceller, now, name) = (Canceller::default(), sql_types::now(), (catalog.database().oid, catalog.database().name.clone()));
-        let activity = Activity {
-            process_id,
-            database: name,
-            user: user.name.clone(),
-            backend_start: now,
-            state_change: now,
-            idle: Some(Status::Idle),
-            ..Activity::default()
-        };
-        let (interrupt, (events, routines, temporary_schema)) = (canceller.start_statement(None), Default::default());
-        let session = Arc::new(SessionState {
-            instance: instance.clone(),
-            database,
-            user,
-            process_id,
-            memory: memory.clone(),
-            variables,
-            canceller,
-            events,
-            activity: Mutex::new(activity),
-            routines,
-            temporary_schema,
-        });
+        let scope = Scope::of_new_session(instance, database, (user, process_id), settings, transaction);
         lock(&instance.sessions).retain(|_, session| session.strong_count() > 0);
-        lock(&instance.sessions).insert(process_id, Arc::downgrade(&session));
-        let scope = Scope {
-            session,
-            transaction,
-            catalog,
-            interrupt,
-            memory,
-            transaction_time: now,
-            statement_time: now,
-            depth: (0, 0),
-            bindings: None,
-        };
+        lock(&instance.sessions).insert(process_id, Arc::downgrade(&scope.session));
         if !scope.session.user.is_superuser {
             scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)?;
         }

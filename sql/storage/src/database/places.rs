@@ -5,7 +5,7 @@ use super::{Database, leases};
 use crate::link::Delivery;
 use crate::resp::Args;
 use crate::store::{Position, Request, Store};
-use crate::{Place, lock};
+use crate::{Place, Worker, lock};
 use sql_types::Result;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +22,8 @@ impl Database {
         crate::place::partition_of(&self.store(place).name)
     }
 
-    /// The name of the group and the number of the core that serve a store.
-    pub async fn locate(&self, place: Place) -> Result<(String, u64)> {
+    /// The node and the number of the core that serve a store.
+    pub async fn locate(&self, place: Place) -> Result<(Worker, u64)> {
         let store = self.store(place);
         // The first request is redirected if the store has moved.
         let requests = [
@@ -31,8 +31,10 @@ impl Database {
             &["GATEWAY", "SQL", "LOCATE", &format!("sql/{}", store.name)],
         ]
         .map(|args| Args::of(args).request());
-        let [group, core] = store.link.call(&requests, Delivery::Exclusive).await?.fields()?;
-        Ok((group.text()?, core.unsigned()?))
+        let [group, core, number, token] = store.link.call(&requests, Delivery::Exclusive).await?.fields()?;
+        let token = token.text()?;
+        let (address, is_local) = (format!("{}-{token}", number.unsigned()?), token == self.0.config.worker_token());
+        Ok((Worker { group: group.text()?, address, is_local }, core.unsigned()?))
     }
 
     /// Whether it is known to have several stores, as it is after any snapshot that shows a table in one.
@@ -71,14 +73,14 @@ impl Database {
         if self.is_distributed() { Place::of(key) } else { Place::HOME }
     }
 
-    pub(super) fn note_distributed(&self) {
+    pub(crate) fn note_distributed(&self) {
         if !self.is_distributed() && !self.0.is_distributed.swap(true, Ordering::Relaxed) {
             self.0.is_level_4.store(true, Ordering::Relaxed);
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), Place::HOME));
         }
     }
 
-    pub(super) fn store(&self, place: Place) -> Arc<Store> {
+    pub(crate) fn store(&self, place: Place) -> Arc<Store> {
         let open = || {
             self.0.renewals.spawn(leases::keep(Arc::downgrade(&self.0), place));
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), place));

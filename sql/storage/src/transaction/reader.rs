@@ -1,7 +1,8 @@
-//! Lets a cursor go on reading what its statement saw, while its transaction runs other statements.
+//! Lets a cursor, or another process, read what a statement sees.
 
 use super::{Isolation, Transaction};
-use crate::Place;
+use crate::store::TIMESTAMP_MIN;
+use crate::{Database, KeyRange, Place, View};
 use sql_types::Result;
 
 #[doc(hidden)]
@@ -21,10 +22,32 @@ impl Transaction {
         Ok(reader)
     }
 
+    /// The statement's timestamp and catalog version for [`Database::reader_at`], if it has a timestamp. Counts as a read of `ranges`.
+    pub async fn share_snapshot(&self, ranges: &[KeyRange]) -> Result<Option<(u64, u64)>> {
+        self.take_snapshot().await?;
+        self.finish_statement().await?;
+        let mut state = self.state();
+        ranges.iter().for_each(|range| state.note_read(View::Statement, || range.clone()));
+        Ok(Some(state.snapshot).filter(|snapshot| *snapshot >= TIMESTAMP_MIN).zip(state.catalog_version))
+    }
+
     /// Makes the reads of a [`Transaction::reader`] count as this transaction's.
     pub fn adopt_reads(&self, reader: &Transaction) {
         let (mut own, mut other) = (self.state(), reader.state());
         other.reads.take().iter().for_each(|range| own.reads.add(range));
         own.keys.read += std::mem::take(&mut other.keys.read);
+    }
+}
+
+#[doc(hidden)]
+impl Database {
+    /// A transaction that reads another process's snapshot, and cannot write.
+    pub fn reader_at(&self, (timestamp, catalog_version): (u64, u64)) -> Transaction {
+        self.note_distributed();
+        let reader = self.begin(Isolation::RepeatableRead);
+        let mut state = reader.state();
+        (state.snapshot, state.catalog_version, state.is_reader) = (timestamp, Some(catalog_version), true);
+        drop(state);
+        reader
     }
 }

@@ -1,0 +1,108 @@
+//! gRPC connections to workers. All queries share one to each.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use datafusion_common::Result;
+use datafusion_distributed::grpc::{BoxCloneSyncChannel, create_worker_client};
+use datafusion_distributed::{
+    ChannelResolver, CoordinatorToWorkerMsg, ExecuteTaskRequest, GetWorkerInfoRequest, GetWorkerInfoResponse, SetPlanRequest,
+    WorkerChannel, WorkerToCoordinatorMsg,
+};
+use datafusion_execution::TaskContext;
+use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricsSet};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use hyper_util::rt::TokioIo;
+use sql_storage::Storage;
+use tonic::codegen::http::HeaderMap;
+use tonic::transport::{Channel, Endpoint};
+use url::Url;
+
+use super::VERSION;
+use crate::lock;
+
+/// What one stream may send ahead of its reader. The connection has no such limit, or a slow query would stop the others.
+pub(super) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
+/// A silent peer is pinged after this time, and given up after as long again.
+pub(super) const KEEPALIVE: Duration = Duration::from_secs(5);
+/// A node has a new address after each restart, so unused ones are forgotten.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// By address, with their last use.
+#[derive(Clone, Default)]
+pub(super) struct Channels(Arc<Mutex<HashMap<String, (Channel, Instant)>>>);
+
+/// The final metrics of a query's tasks.
+pub(super) type Reports = Arc<Mutex<Vec<MetricsSet>>>;
+
+pub(super) struct Resolver {
+    pub(super) channels: Channels,
+    pub(super) storage: Storage,
+    pub(super) reports: Reports,
+}
+
+/// It connects on first use, and again after a failure.
+fn channel(storage: Storage, address: String) -> Channel {
+    let connector = tower::service_fn(move |_| {
+        let (storage, address) = (storage.clone(), address.clone());
+        async move { storage.connect_worker(&address, VERSION).await.map(TokioIo::new) }
+    });
+    Endpoint::from_static("http://worker")
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
+        .connect_with_connector_lazy(connector)
+}
+
+#[async_trait]
+impl ChannelResolver for Resolver {
+    async fn get_worker_client_for_url(&self, url: &Url) -> Result<Box<dyn WorkerChannel>> {
+        let (mut channels, now) = (lock(&self.channels.0), Instant::now());
+        channels.retain(|_, (_, used)| now - *used < IDLE_TIMEOUT);
+        let (channel, used) = channels.entry(url.path().into()).or_insert_with_key(|to| (channel(self.storage.clone(), to.clone()), now));
+        *used = now;
+        Ok(Box::new(Reporting(create_worker_client(BoxCloneSyncChannel::new(channel.clone())), self.reports.clone())))
+    }
+}
+
+/// Keeps the metrics that arrive. The library's own collection waits forever for those of a task that never ran.
+struct Reporting(Box<dyn WorkerChannel>, Reports);
+
+#[async_trait]
+impl WorkerChannel for Reporting {
+    async fn coordinator_channel(
+        &mut self,
+        headers: HeaderMap,
+        request: SetPlanRequest,
+        messages: BoxStream<'static, CoordinatorToWorkerMsg>,
+        metrics: ExecutionPlanMetricsSet,
+        context: &Arc<TaskContext>,
+    ) -> Result<BoxStream<'static, Result<WorkerToCoordinatorMsg>>> {
+        let reports = self.1.clone();
+        let keep = move |message: &WorkerToCoordinatorMsg| {
+            if let WorkerToCoordinatorMsg::TaskMetrics(metrics) = message {
+                lock(&reports).extend_from_slice(&metrics.pre_order_plan_metrics);
+            }
+        };
+        Ok(self.0.coordinator_channel(headers, request, messages, metrics, context).await?.inspect_ok(keep).boxed())
+    }
+
+    async fn execute_task(
+        &mut self,
+        headers: HeaderMap,
+        request: ExecuteTaskRequest,
+        metrics: ExecutionPlanMetricsSet,
+        context: &Arc<TaskContext>,
+    ) -> Result<Vec<BoxStream<'static, Result<arrow::array::RecordBatch>>>> {
+        self.0.execute_task(headers, request, metrics, context).await
+    }
+
+    async fn get_worker_info(&mut self, request: GetWorkerInfoRequest) -> Result<GetWorkerInfoResponse> {
+        self.0.get_worker_info(request).await
+    }
+}

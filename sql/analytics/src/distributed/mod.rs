@@ -1,0 +1,61 @@
+//! Runs the stages of a query on several nodes, with datafusion-distributed. See `docs/internals/distributed-sql.md`.
+
+mod buffers;
+mod channels;
+mod coordinator;
+mod fragment;
+mod stages;
+mod worker;
+
+use std::fmt::Display;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use datafusion_common::DataFusionError;
+use sql_types::{Error, sqlstate};
+
+pub(crate) use self::coordinator::collect;
+pub use self::worker::QUERY_TASKS_MAX;
+pub(crate) use self::worker::serve;
+use crate::error::Failure;
+
+/// Plans name functions by their position in a table, so all nodes of a query must have the same release.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// What the distributed queries of a process share.
+#[derive(Default)]
+pub(crate) struct Network {
+    channels: channels::Channels,
+    tasks: AtomicU64,
+    sent_bytes: AtomicU64,
+    fallbacks: AtomicU64,
+}
+
+impl Network {
+    pub(crate) fn metrics(&self) -> [u64; 3] {
+        [&self.tasks, &self.sent_bytes, &self.fallbacks].map(|counter| counter.load(Relaxed))
+    }
+}
+
+/// A failure that the query would not have had in one process.
+fn unavailable(cause: impl Display) -> Failure {
+    let error = Error::new(sqlstate::SERIALIZATION_FAILURE, format!("a part of the query could not run on another node: {cause}"));
+    error.with_hint("Retry it, or set enable_distributed_queries to off.").into()
+}
+
+/// Only text crosses the network.
+fn encode_error(Failure(error): Failure) -> DataFusionError {
+    DataFusionError::Execution(serde_json::json!([error.code, error.message, error.detail, error.hint]).to_string())
+}
+
+fn decode_error(error: DataFusionError) -> Failure {
+    if let DataFusionError::Execution(text) = error.find_root()
+        && let Ok((code, message, detail, hint)) = serde_json::from_str::<(String, String, _, _)>(text)
+        && let Some(code) = sqlstate::lookup(&code)
+    {
+        let mut error = Error::new(code, message);
+        (error.detail, error.hint) = (detail, hint);
+        return error.into();
+    }
+    unavailable(error.find_root().message().lines().next().unwrap_or_default())
+}
