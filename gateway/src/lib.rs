@@ -14,6 +14,7 @@ mod certificates;
 mod compat;
 pub mod config;
 mod connection;
+mod coordinator;
 mod dedicated;
 mod etcd;
 mod forward;
@@ -39,6 +40,8 @@ pub use compat::*;
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
 pub use config::{Bound, Collector, Config, Listening, Protocol, RcpConfig, Setup};
+#[doc(hidden)]
+pub use coordinator::Coordinator;
 pub use pool::{Pool, PoolError};
 
 use ::shards::share::Limit;

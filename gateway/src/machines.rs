@@ -51,6 +51,7 @@ const KEY: Parameter = ("idempotency_key", "KEY", Text);
 const IF_STATE: Parameter = ("expected_state", "IFSTATE", Text);
 const IF_OFFSET: Parameter = ("expected_wal_offset", "IFOFFSET", Number);
 const FROM: Parameter = ("from_offset", "FROM", Number);
+const CURSOR: Parameter = ("cursor", "FROM", Text);
 const AFTER: Parameter = ("after", "AFTER", Text);
 const LIMIT: Parameter = ("limit", "LIMIT", Number);
 
@@ -69,12 +70,13 @@ fn signature(op: &str) -> Option<(&'static str, &'static [Parameter])> {
         "MIGRATE_INSTANCE" => ("SM.MIGRATE", &[ID, VERSION, STATE, PAYLOAD, IF_STATE, IF_OFFSET, KEY]),
         "DELETE_INSTANCE" => ("SM.DELETE", &[ID, IF_STATE, IF_OFFSET, KEY]),
         "INSTANCE_HISTORY" => ("SM.HISTORY", &[ID, FROM, LIMIT]),
-        "WAL_READ" => ("SM.LOG", &[FROM, LIMIT]),
+        "WAL_READ" => ("SM.LOG", &[FROM, CURSOR, LIMIT]),
         "READ_EVENTS" => (
             "SM.WATCH",
             &[
                 OPTIONAL_ID,
                 FROM,
+                CURSOR,
                 LIMIT,
                 ("machines", "MACHINE", Names),
                 ("events", "EVENT", Names),
@@ -162,6 +164,12 @@ pub(crate) fn command(op: &str, mut params: Params, dialect: Dialect) -> Result<
         _ => {}
     }
     Ok(command)
+}
+
+/// Whether two commands may share a pipeline. Stores can be in different groups, so a command for all of them could overtake others.
+pub(crate) fn may_pipeline(first: &Command, second: &Command) -> bool {
+    const FOR_ONE_INSTANCE: [&str; 6] = ["SM.APPLY", "SM.CREATE", "SM.DELETE", "SM.GET", "SM.HISTORY", "SM.MIGRATE"];
+    first[0] == second[0] || [first, second].iter().all(|command| FOR_ONE_INSTANCE.contains(&command[0].as_str()))
 }
 
 pub(crate) fn check_batch_size(operations: usize) -> Result<(), PoolError> {

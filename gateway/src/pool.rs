@@ -193,7 +193,7 @@ impl Pool {
             let encoded = self.encode(caller, &indexes.iter().map(|index| requests[*index].as_ref()).collect::<Vec<_>>());
             async move { self.pipeline(&self.in_group(group).queue, caller, encoded, indexes.len()).await }
         };
-        Box::pin(self.shared.router.run(self, requests, send)).await
+        Box::pin(self.shared.router.run(self, &caller.namespace, requests, send)).await
     }
 
     async fn pipeline(&self, queue: &Queue, caller: &Caller, call: Encoded, count: usize) -> Result<Vec<Value>, PoolError> {
@@ -255,7 +255,7 @@ impl Pool {
             let call = encode();
             async move { self.call_dedicated(&self.in_group(group).queue, caller, call, 1, is_reusable, may_repeat).await }
         };
-        only(Box::pin(self.shared.router.run(self, &[args], send)).await?)
+        only(Box::pin(self.shared.router.run(self, &caller.namespace, &[args], send)).await?)
     }
 
     async fn call_dedicated(

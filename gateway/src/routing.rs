@@ -10,7 +10,7 @@ use serde::Deserialize;
 use shards::slot::{SLOT_COUNT, Slot};
 use shards::wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const MAP_TTL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const REDIRECTS_MAX: usize = 1000;
+const MACHINE_SLOTS_MAX: usize = 4096;
 
 /// The commands of the gateway's own routes whose first argument is a key. Others find their group by a redirect.
 const KEY_COMMANDS: &[&str] = &["GET", "SET", "DEL", "DELEX", "EXISTS", "GETRANGE", "INCRBY", "PTTL", "STRLEN", "TTL", "TYPE"];
@@ -63,14 +64,18 @@ impl PartitionMap {
     }
 }
 
-/// The cached map, and when it was last requested.
 #[derive(Default)]
-pub(crate) struct Router(Mutex<(Arc<PartitionMap>, Option<Instant>)>);
+pub(crate) struct Router {
+    /// The cached map, and when it was last requested.
+    cache: Mutex<(Arc<PartitionMap>, Option<Instant>)>,
+    /// By namespace, the slot of the last redirected state machine command. It is exact for a namespace with one store.
+    machine_slots: Mutex<BTreeMap<String, Slot>>,
+}
 
 impl Router {
     /// Fetches the map if it is older than `age_max`. Meanwhile, other callers get the old one.
     pub(crate) async fn map(&self, pool: &Pool, age_max: Duration) -> Arc<PartitionMap> {
-        let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *cache() {
             (map, Some(requested)) if requested.elapsed() < age_max => return map.clone(),
             (_, requested) => *requested = Some(Instant::now()),
@@ -86,15 +91,26 @@ impl Router {
         cache().0.clone()
     }
 
+    fn machine_slots(&self) -> MutexGuard<'_, BTreeMap<String, Slot>> {
+        let mut slots = self.machine_slots.lock().unwrap_or_else(PoisonError::into_inner);
+        if slots.len() > MACHINE_SLOTS_MAX {
+            slots.clear();
+        }
+        slots
+    }
+
     /// Runs independent commands, or one transaction. `send` takes a group, and the indexes of the requests for it.
     pub(crate) async fn run<W: AsRef<[u8]>, R: AsRef<[W]>, F: Future<Output = Replies>>(
         &self,
         pool: &Pool,
+        namespace: &str,
         requests: &[R],
         send: impl Fn(Option<u16>, Vec<usize>) -> F,
     ) -> Replies {
         let is_transaction = requests.first().and_then(|args| args.as_ref().first()).is_some_and(|name| name.as_ref() == b"MULTI");
-        let mut slots: Vec<Option<Slot>> = requests.iter().map(|args| expected_slot(args.as_ref())).collect();
+        let is_for_machines = requests.iter().all(|args| args.as_ref().first().is_some_and(|name| name.as_ref().starts_with(b"SM.")));
+        let machine_slot = is_for_machines.then(|| self.machine_slots().get(namespace).copied()).flatten();
+        let mut slots: Vec<Option<Slot>> = requests.iter().map(|args| machine_slot.or_else(|| expected_slot(args.as_ref()))).collect();
         let mut results: Vec<Option<Result<Value, PoolError>>> = vec![None; requests.len()];
         // A script is never sent again, so it needs the newest map.
         let age_max = if requests.iter().any(|args| forward::is_script(args.as_ref())) { Duration::ZERO } else { MAP_TTL };
@@ -137,6 +153,14 @@ impl Router {
                 sleep(RETRY_DELAY).await;
             }
         }
+        if is_for_machines {
+            // A failed group must not keep the requests for other stores from being redirected.
+            if results.iter().flatten().any(|result| result.as_ref().is_err_and(PoolError::is_transient)) {
+                self.machine_slots().remove(namespace);
+            } else if let Some((slot, _)) = redirects.pop_first() {
+                self.machine_slots().insert(namespace.to_owned(), Slot(slot));
+            }
+        }
         let unrouted = || Err(PoolError::Refused("CLUSTERDOWN the key's group is not known; the request was not executed".to_owned()));
         combine(results.into_iter().map(|result| result.unwrap_or_else(unrouted)).collect())
     }
@@ -159,7 +183,6 @@ fn expected_slot<W: AsRef<[u8]>>(args: &[W]) -> Option<Slot> {
     let arg = |index: usize| args.get(index).map(AsRef::as_ref);
     Some(match arg(0)?.split(|byte| *byte == b'.').next()? {
         b"KV" | b"LEASE" | b"LOCK" | b"ELECTION" => Slot::of(COORDINATION_STORE),
-        b"SM" => Slot::of(b"sm"),
         b"JOB" => Slot::of(&[b"job/", arg(1)?].concat()),
         name if KEY_COMMANDS.iter().any(|command| command.as_bytes() == name) => Slot::of(arg(1)?),
         _ if forward::is_script(args) && arg(2)? != b"0" => Slot::of(arg(3)?),

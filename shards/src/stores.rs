@@ -3,6 +3,8 @@
 //! Stores are outside the keyspace, so eviction, key commands, RDB files and `PSYNC` never see them. A store belongs to the hash slot
 //! of its name, and is logged and snapshotted with that slot's partition.
 
+mod layouts;
+
 use crate::command::{COMMANDS, Call, Command, Flags, find};
 use crate::key::{Db, PartitionId};
 use crate::replay::refused;
@@ -15,6 +17,10 @@ use std::sync::LazyLock;
 use store::{Outcome, Service, Value};
 
 #[doc(hidden)]
+pub use layouts::{Layouts, StoreCounts};
+#[doc(hidden)]
+pub use store::layout::STORES_MAX;
+#[doc(hidden)]
 pub use store::limits::{Allocation, Allowance};
 pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait, Waiters};
 #[doc(hidden)]
@@ -23,13 +29,14 @@ pub use store::{Erasure, Tally};
 /// The stores, and what the engine exchanges with a handler beside the request and its reply.
 pub(crate) struct StoreHost {
     pub(crate) stores: Stores,
+    layouts: Layouts,
     attempt: Attempt,
     wait: Option<(StoreId, Wait)>,
 }
 
 impl Default for StoreHost {
     fn default() -> StoreHost {
-        StoreHost { stores: Stores::new(SERVICES), attempt: Attempt::default(), wait: None }
+        StoreHost { stores: Stores::new(SERVICES), layouts: Layouts::default(), attempt: Attempt::default(), wait: None }
     }
 }
 
@@ -55,7 +62,13 @@ impl ServiceCommand {
         BY_NUMBER[usize::from(find(name)?.0)]
     }
 
-    /// The slot of the request's store.
+    /// Whether its store depends on the namespace's [`Layouts`].
+    #[doc(hidden)]
+    pub fn depends_on_layout(self) -> bool {
+        self.service.locator.is_some()
+    }
+
+    /// The slot of the request's store, unless the namespace has stores of its own.
     pub fn slot(self, args: Args<'_>) -> Slot {
         Slot::of(&self.service.store_name(self.command, args.iter_from(1).next()))
     }
@@ -111,10 +124,11 @@ pub fn partition_of(id: &StoreId) -> PartitionId {
 
 /// The handler of every service command.
 pub(crate) fn execute(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let ServiceCommand { service, command } = ServiceCommand::named(call.args.get(0)).expect("only service commands have this handler");
+    let declared = ServiceCommand::named(call.args.get(0)).expect("only service commands have this handler");
     let args: Vec<&[u8]> = call.args.iter_from(1).collect();
     let attempt = std::mem::take(&mut shard.store_host.attempt);
-    match shard.change_stores(|stores| stores.execute(service, command, call.db.0, &args, call.now, &attempt)) {
+    let id = shard.layouts().routed_name(declared, &args, call.db, call.key.slot).map(|name| StoreId { db: call.db.0, name: name.into() });
+    match shard.change_stores(|stores| stores.execute_on(id, declared.command, &args, call.now, &attempt)) {
         Ok(Outcome::Reply(value)) => write_value(&value, &mut call.reply),
         Ok(Outcome::Wait(id, wait)) => {
             shard.store_host.wait = Some((id, wait));
@@ -150,6 +164,18 @@ impl Shard {
     #[inline]
     pub fn stores(&self) -> &Stores {
         &self.store_host.stores
+    }
+
+    /// Locates the stores of service commands.
+    #[doc(hidden)]
+    pub fn layouts(&self) -> &Layouts {
+        &self.store_host.layouts
+    }
+
+    /// Replaces [`Shard::layouts`] with the server's.
+    #[doc(hidden)]
+    pub fn share_layouts(&mut self, layouts: &Layouts) {
+        self.store_host.layouts = layouts.clone();
     }
 
     /// The newest format that commands on this shard may log.

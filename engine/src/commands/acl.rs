@@ -220,14 +220,14 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
 /// Whether the release of level 3 does not know this command or category, and so could not load a rule that names it.
 fn is_level_4(name: &str) -> bool {
     const OLDER_SEARCH: [&str; 6] = ["ft._list", "ft.aggregate", "ft.create", "ft.dropindex", "ft.info", "ft.search"];
-    const SUBCOMMANDS: [&str; 6] =
-        ["gateway|full", "gateway|reserve", "replicaset|finalize-upgrade", "replicaset|pin", "replicaset|reset-clock", "replicaset|unpin"];
+    const SUBCOMMANDS: [&str; 4] = ["replicaset|finalize-upgrade", "replicaset|pin", "replicaset|reset-clock", "replicaset|unpin"];
     const NEWER_SQL: [&str; 10] = ["changes", "clock", "finish", "prepare", "resolve", "sample", "stores", "sweep", "validate", "waits"];
     let command = name.split('|').next().unwrap_or(name);
     (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
         || command.starts_with("json.")
         || command == "@json"
         || command.strip_prefix("sql.").is_some_and(|name| NEWER_SQL.contains(&name))
+        || matches!(name, "gateway|full" | "gateway|reserve" | "gateway|stores")
         || SUBCOMMANDS.contains(&name)
 }
 

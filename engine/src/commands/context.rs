@@ -20,6 +20,7 @@ use crate::shared_state::SharedState;
 use crate::txn::multi::session::RunningExec;
 use crate::watches::Watched;
 use auth::{Caller, Users};
+use base::coordinator::Responder;
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::{Origin, Settings};
@@ -272,6 +273,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     });
     forward!([.commands] conn {
         fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
+        fn delegate(&mut self, waker: K::Waker, start: impl FnOnce(Responder) -> Box<dyn Send>);
         fn gather_of(&self) -> Option<ReplyHandle>;
     });
 

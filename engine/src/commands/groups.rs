@@ -14,7 +14,7 @@ use config::replica_set::group_name::check_name;
 use netio::Kernel;
 use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;
-use shards::command::properties::Action;
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
 use std::sync::Arc;
@@ -83,7 +83,10 @@ fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String
 impl<K: Kernel> CommandContext<'_, K> {
     /// In a sharded cluster, takes over a command that changes cluster-wide definitions. Returns whether it did.
     pub(crate) fn forward_definition(&mut self, request: &Request, out: &mut Vec<u8>) -> bool {
-        let is_definition = changes_definitions(request);
+        // A forwarded command arrives on a gateway connection, so its handler could not refuse other senders.
+        let is_refused = properties_of(request.command).has(Attribute::Gateway)
+            && !self.connection().is_some_and(|conn| conn.is_gateway() && conn.authenticated);
+        let is_definition = changes_definitions(request) && !is_refused;
         if is_definition && self.spans_groups() {
             let (client, settings, request) = (self.client(request), self.settings().clone(), request.clone());
             self.reply_from_task(move |network, shared| async move { client.change(&network, &shared, &settings, &request).await });

@@ -18,6 +18,7 @@ mod info;
 mod keys;
 pub(crate) mod keyspace;
 mod latency;
+mod machines;
 mod memory;
 mod metrics;
 mod migrate;
@@ -46,6 +47,7 @@ use base::request::Request;
 pub(crate) use keys::KEYS_SLICE;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::stores::ServiceCommand;
 use shards::wire::Reply;
 use telemetry::metrics::Metrics;
 
@@ -65,7 +67,8 @@ pub(crate) type GatherCallback<K> = Box<dyn FnOnce(&mut CommandContext<'_, K>, V
 
 /// The handlers by command number.
 pub(crate) fn table<K: Kernel>() -> Vec<Option<CommandHandler<K>>> {
-    COMMANDS_BY_NUMBER.iter().map(|command| handler_of(command.full_name)).collect()
+    let of_service = |command| ServiceCommand::of(command).map(|_| machines::coordinate as CommandHandler<K>);
+    COMMANDS_BY_NUMBER.iter().map(|command| handler_of(command.full_name).or(of_service(command))).collect()
 }
 
 /// The handler of a command the engine answers, by full name.
@@ -141,6 +144,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|reserve" => gateway::reserve,
         "gateway|sql" => sql::serve,
         "gateway|state" => gateway::state,
+        "gateway|stores" => machines::record_stores,
         "gateway|tls" => gateway::tls_settings,
         "gateway|tokenkey" => gateway::token_key,
         "gateway|trace" => gateway::trace,

@@ -10,11 +10,13 @@ use crate::txn::multi::is_script;
 use crate::txn::multi::session::watched_of;
 use crate::txn::shard_transfer::BUSY;
 use base::clock::NEVER;
+use base::coordinator::{Replies, Responder};
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::wire::{Proto, Reply};
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// The handler table and this core's pending scatter-gather queries.
 pub(crate) struct EngineCommands<K: Kernel> {
@@ -24,6 +26,7 @@ pub(crate) struct EngineCommands<K: Kernel> {
     timeout_next: MonotonicNs,
     /// Collects the reply while a script calls an engine command. See [`Core::serve_script`].
     script_reply: Option<(Proto, Vec<u8>)>,
+    pub(crate) delegated: Arc<Replies>,
 }
 
 /// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts another query.
@@ -31,7 +34,8 @@ pub(crate) type OnGathered<K> = Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardRe
 
 impl<K: Kernel> EngineCommands<K> {
     pub(crate) fn new() -> EngineCommands<K> {
-        EngineCommands { handlers: crate::commands::table(), gathers: HashMap::new(), timeout_next: NEVER, script_reply: None }
+        let (gathers, delegated) = Default::default();
+        EngineCommands { handlers: crate::commands::table(), gathers, timeout_next: NEVER, script_reply: None, delegated }
     }
 
     /// The earliest timeout of a pending query.
@@ -62,6 +66,13 @@ impl<K: Kernel> EngineCommands<K> {
                 self.timeout_next = MonotonicNs(0);
             }
         }
+    }
+
+    /// Lets another thread answer the connection's pending query. What `start` returns is dropped when the query ends.
+    pub(crate) fn delegate(&mut self, id: ConnId, waker: K::Waker, start: impl FnOnce(Responder) -> Box<dyn Send>) {
+        let Some(handle) = self.gather_of(id) else { return };
+        let job = start(self.delegated.responder(handle, waker));
+        self.gathers.entry(handle).and_modify(|gather| gather.then = Some(Box::new(move |_, _, _, _| drop(job))));
     }
 
     /// The connection's pending query; the newest, if a transaction started several.

@@ -11,9 +11,9 @@ use replication::GroupId;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::key::PARTITION_COUNT;
-use shards::stores::ServiceCommand;
+use shards::stores::{Layouts, ServiceCommand};
 use shards::wire::Args;
-use shards::{PartitionId, Slot};
+use shards::{Db, PartitionId, Slot};
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -45,6 +45,7 @@ pub(super) struct Gate {
     /// While some partition is held, when its requests stop waiting.
     hold_until: Option<MonotonicNs>,
     held_clients: Vec<ConnId>,
+    layouts: Layouts,
 }
 
 /// What changed when the gate was brought up to date.
@@ -90,6 +91,10 @@ impl Gate {
 }
 
 impl Moves {
+    pub(crate) fn share_layouts(&mut self, layouts: Layouts) {
+        self.gate.layouts = layouts;
+    }
+
     /// Whether some partition is not served here.
     #[inline]
     pub(crate) fn is_restricted(&self) -> bool {
@@ -103,12 +108,12 @@ impl Moves {
 
     /// Whether a request can run now, apart from any commands that it has queued.
     pub(crate) fn admits(&self, request: &Request) -> bool {
-        !self.is_restricted() || self.admits_command(request.command, request.args())
+        !self.is_restricted() || self.admits_command(request.command, request.args(), request.db)
     }
 
     /// Like [`Moves::admits`], while [`Moves::is_restricted`].
-    pub(crate) fn admits_command(&self, number: u16, args: Args<'_>) -> bool {
-        self.gate.check_reach(number, args).is_ok() && slots(number, args).all(|slot| self.serves(slot))
+    pub(crate) fn admits_command(&self, number: u16, args: Args<'_>, db: Db) -> bool {
+        self.gate.check_reach(number, args).is_ok() && slots(&self.gate.layouts, number, args, db).all(|slot| self.serves(slot))
     }
 
     pub(crate) fn on_map_changed(&mut self) {
@@ -205,7 +210,11 @@ impl Moves {
         request: &Request,
     ) -> Option<Cow<'static, str>> {
         let session = self.is_restricted().then(|| clients.session(id))?.filter(|session| !session.is_gateway)?;
-        Some(moved_error(node, &session, node.groups().view()?.own, slots(request.command, request.args()).next()?))
+        Some(moved_error(node, &session, node.groups().view()?.own, self.slots_of(request).next()?))
+    }
+
+    fn slots_of(&self, request: &Request) -> impl Iterator<Item = Slot> {
+        slots(&self.gate.layouts, request.command, request.args(), request.db)
     }
 
     /// Returns the group to redirect to, with the request's first slot.
@@ -219,7 +228,7 @@ impl Moves {
         let requests = || queued.unwrap_or_default().iter().chain([request]);
         requests().try_for_each(|request| gate.check_reach(request.command, request.args()))?;
         let (mut first, mut is_mixed) = (None, false);
-        for slot in requests().flat_map(|request| slots(request.command, request.args())).chain(watched.into_iter().flatten()) {
+        for slot in requests().flat_map(|request| self.slots_of(request)).chain(watched.into_iter().flatten()) {
             match gate.admission(slot) {
                 Admission::Hold => return Err(TRY_AGAIN),
                 admission => is_mixed |= first.get_or_insert((admission, slot)).0 != admission,
@@ -249,15 +258,15 @@ impl Moves {
             Status::Frozen | Status::Moved { .. } => true,
         };
         let misses_frozen = request.empties() && (0..PARTITION_COUNT).any(|partition| status(PartitionId(partition)) == Status::Frozen);
-        misses_frozen || request.may_read_undeclared_keys() || slots(request.command, request.args()).any(is_foreign)
+        misses_frozen || request.may_read_undeclared_keys() || self.slots_of(request).any(is_foreign)
     }
 }
 
 /// The slots of a command's keys, or of its store.
-fn slots(number: u16, args: Args<'_>) -> impl Iterator<Item = Slot> {
+fn slots(layouts: &Layouts, number: u16, args: Args<'_>, db: Db) -> impl Iterator<Item = Slot> {
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let store = ServiceCommand::of(command).filter(|_| command.spread != Spread::Everywhere).map(|service| service.slot(args));
-    keys_of(command, args).map(move |index| Slot::of(args.get(index))).chain(store)
+    let store = ServiceCommand::of(command).filter(|_| command.spread != Spread::Everywhere);
+    keys_of(command, args).map(move |index| Slot::of(args.get(index))).chain(store.and_then(|service| layouts.slot(service, args, db)))
 }
 
 #[inline(never)]

@@ -28,7 +28,7 @@ impl<K: Kernel> Core<K> {
         while let Some((event, later)) = rest.split_first_mut() {
             match *event {
                 Event::Received { conn, buffer } => self.receive(conn, buffer, later),
-                Event::Woken => {}
+                Event::Woken if !self.commands.delegated.is_ready() => {}
                 _ => self.on_rare_event(std::mem::replace(event, Event::Woken)),
             }
             rest = later;
@@ -47,7 +47,10 @@ impl<K: Kernel> Core<K> {
             Event::Ended { conn, error } => self.end(conn, error.is_some()),
             Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
             Event::File { token, outcome } => self.on_file_done(token, outcome),
-            Event::Received { .. } | Event::Woken => unreachable!("the caller handles these"),
+            Event::Woken => {
+                self.commands.delegated.take().into_iter().for_each(|(to, reply)| self.commands.set_timeout_reply(to, reply, true))
+            }
+            Event::Received { .. } => unreachable!("the caller handles it"),
         }
     }
 

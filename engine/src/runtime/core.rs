@@ -40,6 +40,7 @@ use crate::txn::Transactions;
 use crate::txn::shard_transfer::ShardTransfer;
 use crate::watches::Watches;
 use base::clock::entry::EntryClock;
+use base::coordinator::COORDINATOR;
 use base::request::Arrival;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
@@ -48,6 +49,7 @@ use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
 use persistence::wal::Wal;
+use shards::stores::Layouts;
 use shards::{Lfu, Prefaulter, Shard};
 use std::sync::Arc;
 use telemetry::logging;
@@ -183,6 +185,8 @@ impl<K: Kernel> Core<K> {
         let mut executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
         executor.shard.change_stores(|stores| stores.share_level(shared.definitions().shared_level().clone()));
         executor.shard.change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
+        let layouts = Layouts::new(shared.catalog.store_counts(), shared.definitions().shared_level(), COORDINATOR.get().is_some());
+        executor.shard.share_layouts(&layouts);
         let spiller = Spiller::attach(id, placement.core_count(), &settings, &shared.spill, &mut executor.shard);
         let now = kernel.now();
         let pubsub = Pubsub::new(id, &shared.interest);
@@ -244,6 +248,7 @@ impl<K: Kernel> Core<K> {
             forwarding: ForwardingBuffers::default(),
             direct_reply: DirectReply::default(),
         };
+        core.moves.share_layouts(layouts);
         core.begin_recovery(&settings);
         core.apply_settings(settings);
         core

@@ -119,7 +119,7 @@ pub(crate) struct ShardTransfer {
     is_busy: bool,
     /// The shard has partial writes of a script aborted by shutdown. It must not be read or used again.
     is_poisoned: bool,
-    /// An empty placeholder shard, used only for hashing keys.
+    /// An empty placeholder shard, used only for routing.
     placeholder_shard: Option<Shard>,
     /// Queries deferred until the shard returns.
     queries: Vec<(CoreId, ReplyHandle, ShardQuery)>,
@@ -132,7 +132,11 @@ pub(crate) struct ShardTransfer {
 impl ShardTransfer {
     /// Takes the executor's shard. `transcript` receives its WAL entries meanwhile. The caller holds the whole-shard lock.
     pub(super) fn begin(&mut self, executor: &mut Executor, transcript: WalBuffer, key_seed: u64, now: Now) -> Box<TransferredShard> {
-        let placeholder_shard = self.placeholder_shard.take().unwrap_or_else(|| empty_shard(executor, key_seed));
+        let placeholder_shard = self.placeholder_shard.take().unwrap_or_else(|| {
+            let mut shard = empty_shard(executor, key_seed);
+            shard.share_layouts(executor.shard.layouts());
+            shard
+        });
         assert!(!std::mem::replace(&mut self.is_transferred, true), "the whole-shard lock is exclusive");
         executor.metrics.shard_transfers += 1;
         self.since = now.monotonic;

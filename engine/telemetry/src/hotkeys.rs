@@ -149,8 +149,10 @@ impl KeyStats {
     pub fn look(&mut self, shard: &Shard, command: &Command, args: Args<'_>, db: Db, now: u64) {
         self.reset_countdown();
         let count = keys_of(command, args).count();
-        if let Some(service) = ServiceCommand::of(command).filter(|_| self.records_keys) {
-            self.count_partition(PartitionId::of(service.slot(args)), self.every as f32);
+        if let Some(service) = ServiceCommand::of(command).filter(|_| self.records_keys)
+            && let Some(slot) = shard.layouts().slot(service, args, db)
+        {
+            self.count_partition(PartitionId::of(slot), self.every as f32);
         }
         if !self.records_keys || count == 0 {
             return;

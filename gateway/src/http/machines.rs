@@ -334,13 +334,26 @@ async fn history(session: Session, Segments(id): Segments<String>, QueryParams(i
     run(&session, "INSTANCE_HISTORY", params_of(&input)?.with("instance_id", id)).await
 }
 
+#[derive(Deserialize, Serialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct LogPage {
+    /// The first offset. Default: the oldest retained.
+    #[param(format = "uint64")]
+    from_offset: Option<u64>,
+    /// In a namespace with several stores, the `next_offset` of the previous page.
+    cursor: Option<String>,
+    /// Maximum number of items.
+    #[param(format = "uint64")]
+    limit: Option<u64>,
+}
+
 /// List the changes to all machines and instances.
 #[utoipa::path(
     get, path = "/v1/machine-log", tag = "machines",
-    params(RecordPage, Scope),
+    params(LogPage, Scope),
     responses((status = 200, description = "`records`, `next_offset` and `has_more`.", body = Object))
 )]
-async fn log(session: Session, QueryParams(input): QueryParams<RecordPage>) -> Reply {
+async fn log(session: Session, QueryParams(input): QueryParams<LogPage>) -> Reply {
     run(&session, "WAL_READ", params_of(&input)?).await
 }
 
@@ -358,6 +371,8 @@ struct EventPage {
     /// The first offset, or 0 for the oldest retained. Default: the next one.
     #[param(format = "uint64")]
     from_offset: Option<u64>,
+    /// In a namespace with several stores, the `next_offset` of the previous page.
+    cursor: Option<String>,
     /// Maximum number of items.
     #[param(format = "uint64")]
     limit: Option<u64>,

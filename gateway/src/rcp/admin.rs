@@ -30,7 +30,7 @@ pub(super) async fn wal_stats(pool: &Pool, caller: &Caller) -> Result<Json, Pool
     let fields = Fields::of_info(&persistence);
     let [segments, bytes, writes, fsyncs] = ["log_segments", "log_bytes", "log_frames", "log_syncs"].map(|name| fields.number::<u64>(name));
     Ok(json!({
-        "entry_count": status["records"], "latest_offset": status["next_offset"], "total_size_bytes": status["bytes"],
+        "entry_count": status["records"], "latest_offset": status["next_offset"].as_u64(), "total_size_bytes": status["bytes"],
         "segment_count": segments,
         // History is served from memory, so no request reads the WAL.
         "io_stats": {"bytes_written": bytes, "writes": writes, "fsyncs": fsyncs, "bytes_read": 0, "reads": 0},

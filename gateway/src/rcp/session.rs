@@ -62,6 +62,9 @@ impl Session {
             let other = match operation {
                 Ok(MachineOperation { op, params }) if machines::is_command(&op) => match machines::command(&op, params, Dialect::Rcp) {
                     Ok(command) => {
+                        if commands.last().is_some_and(|last| !machines::may_pipeline(last, &command)) {
+                            outcomes.extend(self.pipeline(std::mem::take(&mut commands)).await);
+                        }
                         commands.push(command);
                         continue;
                     }

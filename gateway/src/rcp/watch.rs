@@ -62,23 +62,27 @@ impl Subscriptions {
         let id: String = params.require("instance_id")?;
         let instance = query(pool, caller, &["SM.GET", &id]).await?;
         let offset = instance["last_wal_offset"].as_u64().ok_or(PoolError::Odd)?;
-        let from = params.take("from_offset")?.unwrap_or(offset + 1);
+        let from = params.take("from_offset")?.unwrap_or(offset + 1).to_string();
         let (subscription, _) = self.start(pool, caller, params.with("instance_id", &id), Some(from)).await?;
         Ok(json!({"subscription_id": subscription, "instance_id": id, "current_state": instance["state"], "current_wal_offset": offset}))
     }
 
     pub(super) async fn watch_all(&mut self, pool: &Pool, caller: &Caller, mut params: Params) -> Result<Json, PoolError> {
-        let from = params.take("from_offset")?;
+        let from = params.take::<u64>("from_offset")?.map(|offset| offset.to_string()).or(params.take("cursor")?);
         let (subscription, offset) = self.start(pool, caller, params, from).await?;
-        Ok(json!({"subscription_id": subscription, "wal_offset": offset}))
+        // rstmdb's clients require a number.
+        Ok(match offset {
+            Json::String(cursor) => json!({"subscription_id": subscription, "wal_offset": 0, "cursor": cursor}),
+            offset => json!({"subscription_id": subscription, "wal_offset": offset}),
+        })
     }
 
     pub(super) fn unwatch(&mut self, id: &str) -> Json {
         json!({"subscription_id": format!("{id:.100}"), "removed": self.tasks.remove(id).inspect(AbortHandle::abort).is_some()})
     }
 
-    /// Returns the subscription's ID and first offset.
-    async fn start(&mut self, pool: &Pool, caller: &Caller, mut params: Params, from: Option<u64>) -> Result<(String, u64), PoolError> {
+    /// Returns the subscription's ID and first offset or cursor.
+    async fn start(&mut self, pool: &Pool, caller: &Caller, mut params: Params, from: Option<String>) -> Result<(String, Json), PoolError> {
         if self.tasks.len() >= CONNECTION_SUBSCRIPTIONS_MAX {
             return Err(PoolError::Refused(format!("LIMIT too many subscriptions ({CONNECTION_SUBSCRIPTIONS_MAX} per connection)")));
         }
@@ -87,20 +91,21 @@ impl Subscriptions {
         command.extend((!includes_context).then(|| "NOCTX".to_owned()));
         // An empty page checks the permissions and the offset, and fixes the start before the client is answered.
         let mut probe = [&command[..], &["LIMIT", "0"].map(String::from)].concat();
-        probe.extend(from.into_iter().flat_map(|from| ["FROM".to_owned(), from.to_string()]));
-        let from = query(pool, caller, &probe).await?["next_offset"].as_u64().ok_or(PoolError::Odd)?;
+        probe.extend(from.into_iter().flat_map(|from| ["FROM".to_owned(), from]));
+        let from = query(pool, caller, &probe).await?["next_offset"].take();
         let permit = self.permits.try_take(&pool.tenants().of(caller), 1)?;
         let pool = pool.reserve_dedicated(caller)?;
         self.created += 1;
         let id = format!("sub-{}", self.created);
         let poller = Poller { id: id.clone(), pool, caller: caller.clone(), command, sender: self.sender.clone() };
+        let first = from.clone();
         let task = tokio::spawn(async move {
             let Err(error) = poller.run(from).await;
             drop(permit);
             _ = poller.sender.send((poller.id, Err(error))).await;
         });
         self.tasks.insert(id.clone(), task.abort_handle());
-        Ok((id, from))
+        Ok((id, first))
     }
 }
 
@@ -121,14 +126,15 @@ struct Poller {
 #[derive(Deserialize)]
 struct Page {
     events: Vec<Box<RawValue>>,
-    next_offset: u64,
+    next_offset: Json,
 }
 
 impl Poller {
-    async fn run(&self, mut from: u64) -> Result<Infallible, PoolError> {
+    async fn run(&self, mut from: Json) -> Result<Infallible, PoolError> {
         let opening = format!(r#"{{"type":"event","subscription_id":"{}","#, self.id);
         loop {
-            let command = [&self.command[..], &["BLOCK", POLL_MS, "FROM", &from.to_string()].map(String::from)].concat();
+            let offset = from.as_str().map_or_else(|| from.to_string(), str::to_owned);
+            let command = [&self.command[..], &["BLOCK", POLL_MS, "FROM", &offset].map(String::from)].concat();
             let page: Page = match self.pool.ask_blocking(&self.caller.renewed(TIMEOUT), &command).await {
                 Err(error) if error.is_transient() || error.is_throttled() => {
                     tokio::time::sleep(RETRY_DELAY).await;

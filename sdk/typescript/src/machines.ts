@@ -27,12 +27,13 @@ export interface MachineEvent extends Transition {
   event: string;
   payload: unknown;
   time: number;
+  store?: number;
 }
 
 type CreateOptions = { ctx?: unknown; version?: number; key?: string };
 type ApplyOptions = { payload?: unknown; ifState?: string; ifOffset?: number; key?: string };
-type WatchOptions = { id?: string; machine?: string; start?: number; signal?: AbortSignal };
-type Page = { events: MachineEvent[]; next_offset: number };
+type WatchOptions = { id?: string; machine?: string; start?: number | string; signal?: AbortSignal };
+type Page = { events: MachineEvent[]; next_offset: number | string };
 
 export class Machines {
   constructor(private readonly transport: Transport) {}
@@ -65,7 +66,7 @@ export class Machines {
     await this.change(key, ["SM.DELETE", id]);
   }
 
-  /** Yields each event once, from offset `start` (0: the oldest) or from the first iteration. */
+  /** Yields each event once, from the offset or cursor `start` (0: the oldest) or from the first iteration. */
   async *watch({ id, machine, start, signal }: WatchOptions = {}): AsyncGenerator<MachineEvent, void> {
     const command = ["SM.WATCH", ...options({ ID: id, MACHINE: machine })];
     let offset = start ?? (await this.call<Page>(command)).next_offset;

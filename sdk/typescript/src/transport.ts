@@ -122,14 +122,13 @@ export class Transport {
   }
 
   private async retry<T>(
-    [name, first]: Argument[],
+    [name, ...args]: Argument[],
     idempotent: boolean,
     signal: AbortSignal | undefined,
     send: (connection: Redis) => Promise<T>,
   ): Promise<T> {
     const deadline = performance.now() + (this.settings.retryMs ?? 30_000);
-    const [service, operation] = String(name).split(".");
-    const store = operation && service !== "JOB" ? service : `${service} ${first}`.slice(0, 1000);
+    const store = storeOf(String(name), args);
     let uncertain = false;
     for (let backoffMs = 5; !this.closed; backoffMs = Math.min(backoffMs * 2, 400)) {
       const [generation, owner] = [this.generation, this.owners.get(store)];
@@ -265,4 +264,18 @@ export function timerDelay(ms: number): number {
 /** Returns false if the signal aborts first. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   return setTimeout(timerDelay(ms), true, { signal }).catch(() => false);
+}
+
+/** Commands with the same result are expected to have the same owner. */
+function storeOf(name: string, args: Argument[]): string {
+  const [service, operation] = name.split(".");
+  if (service !== "SM") return operation && service !== "JOB" ? service : `${service} ${args[0]}`.slice(0, 1000);
+  // The low byte of the CRC-16 of an ID or its tag decides its store, however many the namespace has.
+  const id = String(args[args.indexOf("ID") + 1]);
+  let crc = 0;
+  for (const byte of Buffer.from(/^[^{]*\{([^}]+)\}/.exec(id)?.[1] ?? id)) {
+    crc ^= byte << 8;
+    for (let bit = 0; bit < 8; bit++) crc = (crc << 1) ^ (crc & 0x8000 ? 0x11021 : 0);
+  }
+  return `SM ${crc % 256}`;
 }

@@ -1,13 +1,15 @@
 //! A namespace's settings, status, compaction and flushing.
 
-use crate::instances;
 use crate::json::Object;
 use crate::layout::{IDEMPOTENCY_KEYS, Instance, MACHINES, SETTINGS, copy_instance, index_key, text};
 use crate::limits::{DAY_MS, DURATION_MS, VERSIONS_MAX};
+use crate::locate::ROOT;
 use crate::request::{Request, bad_request};
+use crate::{claim, instances};
 use std::ops::RangeInclusive;
+use store::layout::{STORES_MAX, position};
 use store::limits::PAGE_BYTES;
-use store::{Args, Context, KeyRange, Result, Retention, Revision, Store};
+use store::{Args, Context, Error, KeyRange, Result, Retention, Revision, Store};
 
 /// The most items that one `SM.FLUSH` removes.
 const FLUSH_ITEMS_MAX: usize = 1000;
@@ -34,16 +36,30 @@ impl Setting {
 }
 
 pub(crate) fn configure(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &[], &["HISTORY", "HISTORYAGE", KEY_TTL.name, MAX_VERSIONS.name, ALLOW_FLUSH.name])?;
+    let request =
+        Request::parse(args, &[], &["HISTORY", "HISTORYAGE", KEY_TTL.name, MAX_VERSIONS.name, ALLOW_FLUSH.name, "STORES", "STORE"])?;
+    let mut rows = Vec::new();
     for setting in [KEY_TTL, MAX_VERSIONS, ALLOW_FLUSH] {
         let Some(value) = request.number::<u64>(setting.name)? else { continue };
         if !setting.range.contains(&value) {
             return Err(bad_request(format!("{} must be between {} and {}", setting.name, setting.range.start(), setting.range.end())));
         }
-        ctx.put_row(&setting.row(), &value.to_be_bytes())?;
+        rows.push((setting.row(), value.to_be_bytes()));
     }
     let revisions = request.number("HISTORY")?.unwrap_or(ctx.retention().revisions);
     let age_ms = request.number("HISTORYAGE")?.unwrap_or(ctx.retention().age_ms);
+    let (wanted, (_, count)) = (request.number::<u64>("STORES")?, position(ctx.name()));
+    if wanted.is_some_and(|wanted| !(1..=STORES_MAX.into()).contains(&wanted)) {
+        return Err(bad_request(format!("STORES must be between 1 and {STORES_MAX}")));
+    }
+    if request.text("STORE") == ROOT {
+        return claim::claim(ctx, wanted.unwrap_or(1) as u8);
+    }
+    claim::check(ctx)?;
+    if wanted.is_some_and(|wanted| wanted != u64::from(count)) {
+        return Err(Error::new("CONFLICT", format!("STORES is fixed at {count} since the namespace's first SM.CONFIG or SM.DEFINE")));
+    }
+    rows.iter().try_for_each(|(row, value)| ctx.put_row(row, value))?;
     ctx.set_retention(Retention { revisions, age_ms });
     Ok(settings(ctx))
 }
@@ -57,7 +73,8 @@ fn settings(store: &Store) -> Object {
         .with("allow_flush", ALLOW_FLUSH.get(store) == 1)
 }
 
-pub(crate) fn status(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Object> {
+pub(crate) fn status(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
+    Request::parse(args, &[], &["STORE"])?;
     Ok(Object::new()
         .with("instances", ctx.rows(&KeyRange::prefix(&index_key("", "", ""))).len())
         .with("definitions", ctx.count(&KeyRange::prefix(MACHINES)))
@@ -69,7 +86,7 @@ pub(crate) fn status(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Object> 
 }
 
 pub(crate) fn compact(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let offset: Revision = Request::parse(args, &["OFFSET"], &[])?.number("OFFSET")?.unwrap_or_default();
+    let offset: Revision = Request::parse(args, &["OFFSET"], &["STORE"])?.number("OFFSET")?.unwrap_or_default();
     if offset > ctx.compacted() {
         crate::queries::check_offset(ctx, offset, ctx.revision())?;
         ctx.compact(offset)?;
@@ -78,7 +95,8 @@ pub(crate) fn compact(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Obje
 }
 
 /// Removes a slice of the data. Definitions go last, so no instance is ever without one. Offsets continue, so watches stay valid.
-pub(crate) fn flush(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Object> {
+pub(crate) fn flush(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
+    Request::parse(args, &[], &["STORE"])?;
     if ALLOW_FLUSH.get(ctx) == 0 {
         return Err(bad_request("flushing is disabled; enable it with SM.CONFIG ALLOWFLUSH 1"));
     }

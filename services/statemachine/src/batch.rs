@@ -18,19 +18,19 @@ const OPERATIONS: &[(&str, Handler)] = &[
     ("import", instances::import),
     ("get", queries::get),
     ("list", queries::list),
-    ("define", machines::define),
+    ("define", machines::define_in_batch),
     ("machine", machines::get),
     ("machines", machines::list),
     ("ping", |_, _| Ok(Object::new().with("pong", true))),
 ];
 
-struct Operation<'a> {
-    name: &'static str,
+pub(crate) struct Operation<'a> {
+    pub(crate) name: &'static str,
     handler: Handler,
-    args: Vec<&'a [u8]>,
+    pub(crate) args: Vec<&'a [u8]>,
 }
 
-fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
+pub(crate) fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
     let mut operations = Vec::new();
     while !args.is_empty() {
         if operations.len() == BATCH_OPS_MAX {

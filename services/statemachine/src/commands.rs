@@ -1,6 +1,6 @@
 //! The command table. For ACLs, a command's key is its instance ID or machine name.
 
-use crate::{admin, batch, history, instances, machines, queries};
+use crate::{admin, batch, claim, history, instances, machines, queries};
 use store::{Access, Accesses, Command, KeyFinder, KeyRange, Result, first_key_read, first_key_written};
 
 const LOG: &str = "O(log N)";
@@ -15,16 +15,19 @@ fn key_or_all(key: Option<&str>, access: Access, accesses: &mut Accesses) -> Res
     Ok(())
 }
 
-/// Adapts a handler that returns a JSON object.
+/// Adapts a handler that returns a JSON object. An `unchecked` one calls [`claim::check`] itself.
 macro_rules! json {
     ($handler:path) => {
+        |ctx, args| claim::check(ctx).and_then(|()| $handler(ctx, args)).map(Into::into)
+    };
+    ($handler:path, unchecked) => {
         |ctx, args| $handler(ctx, args).map(Into::into)
     };
 }
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::write("sm.define", -4, json!(machines::define)).keys(first_key_written).docs(
-        "machine version:integer definition [LENIENT]",
+    Command::write("sm.define", -4, json!(machines::define, unchecked)).keys(first_key_written).docs(
+        "machine version:integer definition [LENIENT] [STORE store:integer]",
         "Stores an immutable version of a state machine.",
         DEFINITION,
     ),
@@ -35,7 +38,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         LOG,
     ),
     Command::read("sm.machines", -1, json!(machines::list)).keys(ALL_READ).docs(
-        "[AFTER machine]",
+        "[AFTER machine] [STORE store:integer]",
         "Lists state machines and their versions.",
         PAGE,
     ),
@@ -44,15 +47,15 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Draws a state machine in Mermaid or DOT.",
         DEFINITION,
     ),
-    Command::read("sm.counts", 2, json!(queries::counts)).keys(first_key_read).docs(
-        "machine",
+    Command::read("sm.counts", -2, json!(queries::counts)).keys(first_key_read).docs(
+        "machine [STORE store:integer]",
         "Counts a machine's instances by state.",
         PAGE,
     ),
     Command::write("sm.create", -2, json!(instances::create))
         .keys(|args, accesses| key_or_all(instances::parse_create(args)?.get("ID"), Access::ReadWrite, accesses))
         .docs(
-            "machine [ID id:string] [VERSION version:integer] [CTX json] [KEY idempotency-key:string]",
+            "machine [ID id:string] [VERSION version:integer] [CTX json] [KEY idempotency-key:string] [STORE store:integer]",
             "Creates an instance of a state machine.",
             LOG,
         ),
@@ -87,7 +90,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         LOG,
     ),
     Command::read("sm.list", -1, json!(queries::list)).keys(ALL_READ).docs(
-        "[MACHINE machine] [STATE state] [AFTER id:string] [SKIP skip:integer] [LIMIT count]",
+        "[MACHINE machine] [STATE state] [AFTER id:string] [SKIP skip:integer] [LIMIT count] [STORE store:integer]",
         "Lists instances in ID order.",
         PAGE,
     ),
@@ -97,32 +100,37 @@ pub(crate) const COMMANDS: &[Command] = &[
         PAGE,
     ),
     Command::read("sm.log", -1, json!(history::log)).keys(ALL_READ).docs(
-        "[FROM offset:integer] [LIMIT count]",
+        "[FROM offset:string] [LIMIT count] [STORE store:integer]",
         "Returns the retained changes to all machines and instances.",
         PAGE,
     ),
-    Command::read("sm.watch", -1, json!(history::watch))
+    Command::read("sm.watch", -1, json!(history::watch, unchecked))
         .keys(|args, accesses| key_or_all(history::parse_watch(args)?.get("ID"), Access::Read, accesses))
         .blocking()
         .docs(
-            "[ID id:string] [FROM offset:integer] [LIMIT count] [NOCTX] [BLOCK milliseconds] [MACHINE machine] [EVENT event] \
-             [FROMSTATE from-state] [TOSTATE to-state]",
+            "[ID id:string] [FROM offset:string] [LIMIT count] [NOCTX] [BLOCK milliseconds] [MACHINE machine] [EVENT event] \
+             [FROMSTATE from-state] [TOSTATE to-state] [STORE store:integer]",
             "Returns the events from an offset on, optionally waiting for one.",
             PAGE,
         ),
-    Command::read("sm.status", 1, json!(admin::status)).docs("", "Returns the size and settings of the state machine store.", LOG),
-    Command::write("sm.config", -3, json!(admin::configure)).keys(ALL_WRITTEN).allow_oom().docs(
-        "[HISTORY count] [HISTORYAGE age:integer] [KEYTTL milliseconds] [MAXVERSIONS versions:integer] [ALLOWFLUSH flag:integer]",
+    Command::read("sm.status", -1, json!(admin::status)).docs(
+        "[STORE store:integer]",
+        "Returns the size and settings of the state machine store.",
+        LOG,
+    ),
+    Command::write("sm.config", -3, json!(admin::configure, unchecked)).keys(ALL_WRITTEN).allow_oom().docs(
+        "[HISTORY count] [HISTORYAGE age:integer] [KEYTTL milliseconds] [MAXVERSIONS versions:integer] [ALLOWFLUSH flag:integer] \
+         [STORES stores:integer] [STORE store:integer]",
         "Changes the settings of the state machine store.",
         LOG,
     ),
-    Command::write("sm.compact", 2, json!(admin::compact)).keys(ALL_WRITTEN).allow_oom().docs(
-        "offset:integer",
+    Command::write("sm.compact", -2, json!(admin::compact)).keys(ALL_WRITTEN).allow_oom().docs(
+        "offset:string [STORE store:integer]",
         "Discards the state machine history before an offset.",
         "O(1)",
     ),
-    Command::write("sm.flush", 1, json!(admin::flush)).keys(ALL_WRITTEN).allow_oom().docs(
-        "",
+    Command::write("sm.flush", -1, json!(admin::flush)).keys(ALL_WRITTEN).allow_oom().docs(
+        "[STORE store:integer]",
         "Deletes up to 1000 instances, idempotency keys and definitions.",
         PAGE,
     ),

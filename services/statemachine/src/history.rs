@@ -1,5 +1,6 @@
 //! The log, instance histories and watches. All read the store's retained versions, so nothing is queued for a slow reader.
 
+use crate::claim;
 use crate::json::{Object, Page};
 use crate::layout::{Cause, INSTANCES, Instance, instance_key, instance_not_found, split_machine_key, text};
 use crate::machines::checksum;
@@ -48,7 +49,7 @@ fn collect<'a>(
 }
 
 pub(crate) fn log(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &[], &["FROM", "LIMIT"])?;
+    let request = Request::parse(args, &[], &["FROM", "LIMIT", "STORE"])?;
     let from = request.number("FROM")?.filter(|from| *from > 0).unwrap_or(ctx.compacted());
     records(ctx, all_steps(ctx, from)?, &request)
 }
@@ -104,11 +105,15 @@ fn transition(object: Object, instance: &Instance<'_>) -> Object {
 }
 
 pub(crate) fn parse_watch<'a>(args: &mut Args<'a>) -> Result<Request<'a>> {
-    Request::parse_with_lists(args, &[], &["ID", "FROM", "LIMIT", "NOCTX", "BLOCK"], &FILTERS)
+    Request::parse_with_lists(args, &[], &["ID", "FROM", "LIMIT", "NOCTX", "BLOCK", "STORE"], &FILTERS)
 }
 
 pub(crate) fn watch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
     let request = parse_watch(args)?;
+    // A watch that was waiting during a claim ends with an empty page. Its offset is also the first of the new store.
+    if ctx.quiet_through().is_none() {
+        claim::check(ctx)?;
+    }
     let end = ctx.next_revision();
     let from = match (ctx.quiet_through(), request.number("FROM")?) {
         (Some(quiet), _) => quiet + 1,
@@ -121,8 +126,9 @@ pub(crate) fn watch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
         Some(key) => collect(steps_of(ctx, key, from)?, &request, |entry| event(&request, entry))?,
         None => collect(all_steps(ctx, from)?, &request, |entry| event(&request, entry))?,
     };
-    if let Some(timeout_ms) = request.number("BLOCK")?.filter(|_| page.is_empty() && rest.is_none()) {
-        ctx.wait(timeout_ms, Wake::Keys(vec![key.map_or_else(|| KeyRange::prefix(INSTANCES), |key| KeyRange::key(&key))]));
+    if let Some(timeout_ms) = request.number("BLOCK")?.filter(|_| page.is_empty() && rest.is_none() && claim::claimed(ctx).is_none()) {
+        let keys = key.map_or_else(|| KeyRange::prefix(INSTANCES), |key| KeyRange::key(&key));
+        ctx.wait(timeout_ms, if claim::is_possible(ctx) { Wake::AnyChange } else { Wake::Keys(vec![keys]) });
     }
     Ok(page.named("events").with("next_offset", rest.unwrap_or(end)))
 }

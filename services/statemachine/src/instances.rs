@@ -4,13 +4,15 @@ use crate::admin::KEY_TTL;
 use crate::idempotency::once;
 use crate::json::{self, Object};
 use crate::layout::{Cause, INSTANCES, Instance, copy_instance, index_key, instance_key, text};
+use crate::locate::store_of;
 use crate::machines::Machine;
 use crate::request::Request;
+use store::layout::position;
 use store::limits::Allocation;
 use store::{Args, Context, Error, Result, Revision, record};
 
 pub(crate) fn parse_create<'a>(args: &mut Args<'a>) -> Result<Request<'a>> {
-    Request::parse(args, &["MACHINE"], &["ID", "VERSION", "CTX", "KEY"])
+    Request::parse(args, &["MACHINE"], &["ID", "VERSION", "CTX", "KEY", "STORE"])
 }
 
 pub(crate) fn create(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
@@ -68,10 +70,16 @@ fn already_exists(id: &str) -> Error {
     Error::new("INSTANCE_EXISTS", format!("instance already exists: {id}"))
 }
 
-/// A UUID hashed from the store's contents and the time, since services have no random number generator. It is unique but not secret.
+/// An ID that belongs to this store.
 fn generate_id(ctx: &Context<'_>) -> String {
+    let (index, count) = position(ctx.name());
+    (0..).map(|attempt| uuid(ctx, attempt)).find(|id| store_of(id.as_bytes(), count) == index).expect("the range is endless")
+}
+
+/// A UUID hashed from the store's contents and the time, since services have no random number generator. It is unique but not secret.
+fn uuid(ctx: &Context<'_>, attempt: u64) -> String {
     let hash = |half| seahash::hash([half, ctx.digest(), ctx.now(), ctx.next_revision()].map(u64::to_be_bytes).as_flattened());
-    let hex = format!("{:016x}{:016x}", hash(0), hash(1));
+    let hex = format!("{:016x}{:016x}", hash(2 * attempt), hash(2 * attempt + 1));
     format!("{}-{}-4{}-a{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
 

@@ -10,6 +10,7 @@
 //! | `x` machine `0` state `0` ID | None. An instance has four rows: an empty machine or state matches any. |
 //! | `k` operation, ID `0` idempotency key | The request's fingerprint, then the reply |
 //! | `c` setting | A big-endian number |
+//! | `s` | In a root store that others have replaced: a version byte (1) and their number |
 
 use rkyv::with::AsString;
 use rkyv::{Archive, Serialize};
@@ -19,6 +20,7 @@ pub(crate) const MACHINES: &[u8] = b"m";
 pub(crate) const INSTANCES: &[u8] = b"i";
 pub(crate) const IDEMPOTENCY_KEYS: &[u8] = b"k";
 pub(crate) const SETTINGS: &[u8] = b"c";
+pub(crate) const CLAIM: &[u8] = b"s";
 
 /// What produced a version of an instance.
 #[derive(Archive, Serialize, Clone, Copy, Default, PartialEq, Eq)]

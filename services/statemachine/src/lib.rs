@@ -1,10 +1,11 @@
-//! The state machine service. Each namespace has one store, whose layout is described in `layout.rs`.
+//! The state machine service. Each namespace has one or more stores, whose layout is described in `layout.rs`.
 //!
 //! Every change is one revision, which clients know as its offset. Replies are JSON objects in the shapes of rstmdb's protocol,
 //! so front ends forward them without parsing.
 
 mod admin;
 mod batch;
+mod claim;
 mod commands;
 mod definition;
 mod erase;
@@ -16,6 +17,7 @@ mod instances;
 mod json;
 mod layout;
 mod limits;
+mod locate;
 mod machines;
 mod problem;
 mod queries;
@@ -30,10 +32,13 @@ pub use validate::{Report, validate};
 
 use store::{Context, Result, Retention, Service};
 
+const RETENTION: Retention = Retention { revisions: 1_000_000, age_ms: 0 };
+
 /// The service.
 pub const SERVICE: Service = Service::new("sm", commands::COMMANDS)
     .on_erase(erase::erase)
-    .retention(Retention { revisions: 1_000_000, age_ms: 0 })
+    .retention(RETENTION)
+    .spreads(locate::locate)
     .raises_revision()
     .on_deadline(on_deadline)
     .deadline_allocates(instances::is_timeout);

@@ -5,8 +5,9 @@ use crate::definition::Definition;
 use crate::guard::Guard;
 use crate::json::{self, Object, Page};
 use crate::layout::{Instance, MACHINES, corrupt, index_key, machine_key, machine_prefix, split_machine_key};
+use crate::locate::ROOT;
 use crate::request::{Request, bad_request};
-use crate::{Report, Severity, validate};
+use crate::{Report, Severity, claim, validate};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +127,15 @@ pub(crate) fn checksum(canonical: &[u8]) -> String {
 }
 
 pub(crate) fn define(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &["MACHINE", "VERSION", "DEFINITION"], &["LENIENT"])?;
+    define_with(ctx, args, &["LENIENT", "STORE"])
+}
+
+pub(crate) fn define_in_batch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
+    define_with(ctx, args, &["LENIENT"])
+}
+
+fn define_with(ctx: &mut Context<'_>, args: &mut Args<'_>, options: &[&'static str]) -> Result<Object> {
+    let request = Request::parse(args, &["MACHINE", "VERSION", "DEFINITION"], options)?;
     let (name, version) = (request.text("MACHINE"), request.number("VERSION")?.unwrap_or_default());
     let unknown_fields = if request.has("LENIENT") { Severity::Warning } else { Severity::Error };
     let Report { definition, problems } = validate(request.text("DEFINITION"), unknown_fields);
@@ -134,6 +143,10 @@ pub(crate) fn define(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Objec
         let position = problems[0].line.zip(problems[0].column).map(|(line, column)| format!(" at line {line}, column {column}"));
         return Err(bad_request(format!("invalid definition{}: {}", position.unwrap_or_default(), problems[0])));
     };
+    if request.text("STORE") == ROOT {
+        return claim::claim(ctx, 1);
+    }
+    claim::check(ctx)?;
     let (key, canonical) = (machine_key(name, version), definition.canonical().into_bytes());
     let is_same = ctx.get(&key).map(|existing| existing.value == canonical);
     let versions = ctx.count(&versions_of(name)) as u64;
@@ -173,7 +186,7 @@ pub(crate) fn graph(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
 }
 
 pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &[], &["AFTER"])?;
+    let request = Request::parse(args, &[], &["AFTER", "STORE"])?;
     let following = |name| ctx.range(&KeyRange::prefix(MACHINES).after(&machine_key(name, u32::MAX))).next();
     let (mut next, mut page, mut examined) = (following(request.text("AFTER")), Page::new(SCAN_KEYS_MAX), 0);
     while let Some(entry) = next.filter(|_| !page.is_full() && examined < SCAN_KEYS_MAX) {

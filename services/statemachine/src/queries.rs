@@ -51,7 +51,7 @@ fn summary(id: &str, instance: &Instance<'_>, offset: Revision) -> Object {
 }
 
 pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &[], &["MACHINE", "STATE", "AFTER", "SKIP", "LIMIT"])?;
+    let request = Request::parse(args, &[], &["MACHINE", "STATE", "AFTER", "SKIP", "LIMIT", "STORE"])?;
     let key = |id| index_key(request.text("MACHINE"), request.text("STATE"), id);
     let (prefix, skipped) = (key(""), request.number("SKIP")?.unwrap_or(0));
     let range = KeyRange::prefix(&prefix);
@@ -68,7 +68,7 @@ pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object>
 }
 
 pub(crate) fn counts(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let machine = Request::parse(args, &["MACHINE"], &[])?.text("MACHINE");
+    let machine = Request::parse(args, &["MACHINE"], &["STORE"])?.text("MACHINE");
     machines::find(ctx, machine, None)?;
     let count = |state| ctx.rows(&KeyRange::prefix(&index_key(machine, state, ""))).len();
     let mut prefix = index_key(machine, "", "");

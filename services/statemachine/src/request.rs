@@ -8,7 +8,7 @@ use store::limits::SCAN_KEYS_MAX;
 use store::{Args, Error, Result};
 
 /// Options without a value.
-const FLAGS: &[&str] = &["LENIENT", "NOCTX", "REPLACE"];
+pub(crate) const FLAGS: &[&str] = &["LENIENT", "NOCTX", "REPLACE"];
 /// Fields that are not subject to the rules for names.
 const DOCUMENTS: &[&str] = &["CTX", "DEFINITION", "PAYLOAD"];
 const MESSAGE_CHARS_MAX: usize = 2000;

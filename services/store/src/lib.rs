@@ -8,6 +8,8 @@ mod args;
 mod codec;
 mod context;
 mod error;
+#[doc(hidden)]
+pub mod layout;
 mod level;
 pub mod limits;
 mod mvcc;

@@ -1,5 +1,6 @@
 //! How a service declares itself and its commands.
 
+use crate::layout::Locator;
 use crate::limits::Allocation;
 use crate::spill::Prefetch;
 use crate::stores::erase::EraseHook;
@@ -53,6 +54,9 @@ pub struct Service {
     pub(crate) deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
     pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
     pub(crate) raises_revision: bool,
+    /// See [`Service::spreads`].
+    #[doc(hidden)]
+    pub locator: Option<Locator>,
 }
 
 impl Service {
@@ -68,6 +72,7 @@ impl Service {
             on_erase: None,
             on_resume: |_| Ok(()),
             raises_revision: false,
+            locator: None,
         }
     }
 
@@ -102,6 +107,12 @@ impl Service {
     #[doc(hidden)]
     pub const fn on_erase(self, on_erase: EraseHook) -> Service {
         Service { on_erase: Some(on_erase), ..self }
+    }
+
+    /// Lets a namespace have several stores; see [`crate::layout`].
+    #[doc(hidden)]
+    pub const fn spreads(self, locator: Locator) -> Service {
+        Service { locator: Some(locator), ..self }
     }
 
     /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which core owns the store.

@@ -130,19 +130,26 @@ impl Stores {
         now: u64,
         attempt: &Attempt,
     ) -> Result<Outcome> {
+        let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
+        self.execute_on(Ok(id), command, args, now, attempt)
+    }
+
+    /// Like [`Stores::execute`], on the store that the caller has located. Failing to locate one is an error without effects.
+    #[doc(hidden)]
+    pub fn execute_on(&mut self, id: Result<StoreId>, command: &Command, args: &[&[u8]], now: u64, attempt: &Attempt) -> Result<Outcome> {
         self.effects.clear();
         self.wal_wait = WalWait::ByPolicy;
+        let id @ StoreId { db, .. } = id?;
         let handler = if attempt.is_cancelled { command.on_cancel.unwrap_or(|_, _| Ok(Value::Ok)) } else { command.handler };
         let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
         if command.scope == Scope::Each {
-            let ids = self.ids(|id| id.db == db && id.split().0 == service.name.as_bytes());
+            let ids = self.ids(|other| other.db == db && other.split().0 == id.split().0);
             let values = ids.iter().map(|id| Ok(self.transact(id, now, false, attempt, run)?.0));
             return values.filter(|value| *value != Ok(Value::Null)).collect::<Result<Value>>().map(Outcome::Reply);
         }
         if command.scope == Scope::Named && !args.first().is_some_and(|name| (1..=NAME_BYTES_MAX).contains(&name.len())) {
             return Err(Error::syntax(format!("the name must have 1 to {NAME_BYTES_MAX} bytes")));
         }
-        let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
         if command.writes {
             if command.scope == Scope::Named && self.slots.len() >= STORES_MAX && !self.slots.contains_key(&id) && !self.may_add_to(db) {
                 return Err(Error::too_large(format!(

@@ -231,9 +231,9 @@ struct Watch {
     /// Only events of this machine
     #[arg(long)]
     machine: Option<String>,
-    /// First offset, or 0 for the oldest retained [default: the next one]
+    /// First offset or cursor, or 0 for the oldest retained [default: the next one]
     #[arg(long, value_name = "OFFSET")]
-    from: Option<u64>,
+    from: Option<String>,
 }
 
 /// Runs the command and returns its exit status.
@@ -273,7 +273,7 @@ pub fn run(options: MachineOptions) -> ExitCode {
             server
                 .print_list(&Request::new(&["SM.LIST", "LIMIT", "1000"]).option("MACHINE", args.machine).option("STATE", args.state), "id")
         }),
-        Action::History(remote) => remote.run(|args, server| server.print_log(&Request::new(&["SM.HISTORY", &args.id]), 0)),
+        Action::History(remote) => remote.run(|args, server| server.print_log(&Request::new(&["SM.HISTORY", &args.id]), "0".to_owned())),
         Action::Watch(remote) => remote
             .run(|args, server| server.watch(Request::new(&["SM.WATCH"]).option("ID", args.id).option("MACHINE", args.machine), args.from)),
         Action::Import(remote) => remote.run(import::run),

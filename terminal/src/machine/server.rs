@@ -9,7 +9,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::io::{self, Write};
-use std::time::Duration;
 
 /// Shorter than the reply timeout, so that an unresponsive node is noticed.
 const BLOCK_MS: u64 = 2000;
@@ -19,7 +18,14 @@ struct Page {
     #[serde(alias = "instances", alias = "records", alias = "events")]
     items: Vec<Box<RawValue>>,
     has_more: Option<bool>,
-    next_offset: Option<u64>,
+    /// A number, or the cursor of a namespace with several stores.
+    next_offset: Option<serde_json::Value>,
+}
+
+impl Page {
+    fn next(&self) -> Option<String> {
+        self.next_offset.as_ref().map(|next| next.as_str().map_or_else(|| next.to_string(), str::to_owned))
+    }
 }
 
 pub(super) struct Server(FailoverLink);
@@ -35,11 +41,9 @@ impl Server {
         Ok(reply::text(&request.call(&mut self.0)?).unwrap_or_default())
     }
 
-    /// Runs a write without retrying it.
+    /// Runs a write, which is sent again only if it was not executed.
     pub(super) fn call_once(&mut self, request: &Request) -> Result<String, ToolError> {
-        // An empty batch is a write without effect, so it finds the leader. The write itself reports any other error.
-        _ = self.0.call(&[b"SM.BATCH"]);
-        Ok(reply::text(&self.0.call_within(&request.args(), Duration::ZERO)?).unwrap_or_default())
+        Ok(reply::text(&self.0.call_once(&request.args())?).unwrap_or_default())
     }
 
     fn print_page(&mut self, request: &Request) -> Result<Page, ToolError> {
@@ -59,18 +63,18 @@ impl Server {
     }
 
     /// Prints a list that is ordered by offset.
-    pub(super) fn print_log(&mut self, request: &Request, from: u64) -> Result<(), ToolError> {
+    pub(super) fn print_log(&mut self, request: &Request, from: String) -> Result<(), ToolError> {
         let mut from = Some(from);
         while from.is_some() {
             let page = self.print_page(&request.clone().option("FROM", from))?;
-            from = page.next_offset.filter(|_| page.has_more != Some(false));
+            from = page.next().filter(|_| page.has_more != Some(false));
         }
         Ok(())
     }
 
-    pub(super) fn watch(&mut self, request: Request, from: Option<u64>) -> Result<(), ToolError> {
+    pub(super) fn watch(&mut self, request: Request, from: Option<String>) -> Result<(), ToolError> {
         // The first call does not block, so that the offset is known before a failover can interrupt.
-        let next = self.print_page(&request.clone().option("FROM", from))?.next_offset;
+        let next = self.print_page(&request.clone().option("FROM", from))?.next();
         self.print_log(&request.option("BLOCK", Some(BLOCK_MS)), next.unwrap_or_default())
     }
 }

@@ -1,9 +1,12 @@
-//! The index definitions, aliases, synonyms and dictionaries, which all cores share and which are persisted as system records.
+//! The index definitions, aliases, synonyms, dictionaries and numbers of state machine stores, which all cores share and which are
+//! persisted as system records.
 
 use crate::records::SystemRecordError;
 use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
 use search::{Error, Lexicon, Schema};
 use shards::Db;
+use shards::number::parse_u64;
+use shards::stores::{STORES_MAX, StoreCounts};
 use shards::system::Records;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +18,8 @@ pub(crate) const RECORD_PREFIX: &[u8] = b"index/";
 const ALIAS_PREFIX: &[u8] = b"index/alias/";
 /// The start of the record of an index's synonyms. With an empty index name, it has the namespace's dictionaries.
 const LEXICON_PREFIX: &[u8] = b"index/words/";
+/// The start of the record of a namespace's number of state machine stores.
+pub(crate) const STORES_PREFIX: &[u8] = b"machine-stores/";
 /// Aliases in one namespace.
 const ALIASES_MAX: usize = 256;
 
@@ -24,6 +29,7 @@ pub struct Catalog {
     indexes: BTreeMap<(Db, Vec<u8>), Arc<Schema>>,
     aliases: BTreeMap<(Db, Vec<u8>), Vec<u8>>,
     lexicons: BTreeMap<(Db, Vec<u8>), Arc<Lexicon>>,
+    store_counts: BTreeMap<Db, u8>,
 }
 
 /// Clients match these words.
@@ -105,7 +111,14 @@ impl Catalog {
         Ok(result)
     }
 
+    /// Gives a namespace `count` stores unless it has some, and returns how many it has. `None` if `count` is invalid.
+    pub fn add_stores(&mut self, db: Db, count: &[u8]) -> Option<u8> {
+        let count = parse_u64(count).filter(|count| (1..=STORES_MAX.into()).contains(count))?;
+        Some(*self.store_counts.entry(db).or_insert(count as u8))
+    }
+
     pub fn clear(&mut self, db: Db) {
+        self.store_counts.remove(&db);
         self.lexicons.retain(|(other, _), _| *other != db);
         self.indexes.retain(|(other, _), _| *other != db);
         self.aliases.retain(|(other, _), _| *other != db);
@@ -118,7 +131,9 @@ impl Catalog {
         };
         let indexes = self.indexes.iter().map(move |(key, schema)| record(RECORD_PREFIX, key, schema.encoded()));
         let lexicons = self.lexicons.iter().map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
-        indexes.chain(lexicons).chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
+        let stores =
+            self.store_counts.iter().map(|(db, count)| ([STORES_PREFIX, db.0.to_string().as_bytes()].concat(), count.to_string().into()));
+        indexes.chain(stores).chain(lexicons).chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }
 
     /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.
@@ -140,6 +155,10 @@ impl Catalog {
             }
             .map_err(|error| invalid(error.message))?;
         }
+        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(STORES_PREFIX)) {
+            let added = parse_u64(&record[STORES_PREFIX.len()..]).and_then(|db| catalog.add_stores(Db(db.try_into().ok()?), &value[1..]));
+            added.ok_or_else(|| SystemRecordError::Invalid(record.clone(), "invalid database or number of stores".into()))?;
+        }
         Ok(catalog)
     }
 }
@@ -149,6 +168,7 @@ impl Catalog {
 pub struct SharedCatalog {
     catalog: Mutex<Arc<Catalog>>,
     version: AtomicU64,
+    store_counts: StoreCounts,
 }
 
 impl SharedCatalog {
@@ -156,7 +176,12 @@ impl SharedCatalog {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Zero until the first index is defined.
+    /// The catalog's numbers of stores, for routing without a lock.
+    pub fn store_counts(&self) -> &StoreCounts {
+        &self.store_counts
+    }
+
+    /// Zero until the first change.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
@@ -167,6 +192,9 @@ impl SharedCatalog {
         let mut next = Catalog::clone(&current);
         let result = change(&mut next);
         if next != **current {
+            for db in current.store_counts.keys().chain(next.store_counts.keys()) {
+                self.store_counts.set(*db, next.store_counts.get(db).copied().unwrap_or(0));
+            }
             *current = Arc::new(next);
             self.version.fetch_add(1, Ordering::Release);
         }

@@ -4,6 +4,7 @@
 
 use crate::sql_process::SqlProgram;
 use crate::{EXIT_FAILED, complain};
+use base::coordinator::{COORDINATOR, Job};
 use base::slot_map::SlotMap;
 use config::gateway_socket::{GatewayConfig, GatewaySocket};
 use config::replica_set::ReplicaSetConfig;
@@ -137,6 +138,16 @@ impl GatewayProcess {
             let _ = thread.join();
         }
     }
+}
+
+/// Starts the one part of the gateway that runs in the server's process.
+pub(crate) fn start_coordinator(settings: &Settings) -> std::io::Result<()> {
+    let Some(socket) = &settings.door else { return Ok(()) };
+    let coordinator = gateway::Coordinator::start(socket.name(), socket.secret(), settings.is_replica_set())?;
+    _ = COORDINATOR.set(Box::new(move |Job { request, user, address, stores, respond }| {
+        Box::new(coordinator.submit(user, &address, request.db.0, stores, request.args(), respond))
+    }));
+    Ok(())
 }
 
 /// The startup banner with the gateway's addresses.

@@ -301,7 +301,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     };
     cluster_backups::enable(&shared, &server.settings);
     daemon.started();
-    if let (Some(_), Some(_), Some(socket)) = (&gateway, shared.replica_set.handle(), &server.settings.door)
+    if let (Some(_), Some(socket)) = (shared.replica_set.handle(), &server.settings.door)
         && let Err(error) = engine::cluster::forward::start(&shared, socket)
     {
         tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
@@ -354,6 +354,7 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     let ServerConfig { mut settings, io, may_lack_ports, .. } = config;
     check_spill_resources(&settings).map_err(|why| ServerError::Open(CoreId(0), why))?;
     fit_descriptors(&mut settings);
+    gateway_process::start_coordinator(&settings).map_err(ServerError::Thread)?;
     if may_lack_ports {
         fit_ports(&mut settings);
     }

@@ -13,7 +13,7 @@ pub(super) fn divert_unserved(requests: &mut [ParsedRequest], bytes: &[u8], span
         let is_served = if request.key_index != 0 && !request.has_more_keys && !flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
             moves.serves(request.slot)
         } else {
-            moves.admits_command(request.command, Args::new(&bytes[request.start..request.end], &spans[request.spans.clone()]))
+            moves.admits_command(request.command, Args::new(&bytes[request.start..request.end], &spans[request.spans.clone()]), request.db)
         };
         if !is_served {
             request.route = Route::Moved;

@@ -186,7 +186,7 @@ impl<'a> Router<'a> {
             return;
         }
         let mut keys = keys_of(command, args);
-        let Some(first) = keys.next() else { return self.route_keyless(command, args, parsed_request) };
+        let Some(first) = keys.next() else { return self.route_keyless(command, args, shard, parsed_request) };
         let (key, is_repeated) = self.hash(argument(first), shard);
         (parsed_request.hash, parsed_request.slot, parsed_request.key_index) = (key.hash, key.slot, first as u8);
         parsed_request.has_more_keys = keys.clone().next().is_some();
@@ -232,10 +232,11 @@ impl<'a> Router<'a> {
 
     /// A service command goes to its store's core, from any port. Other shard commands without a key run here.
     #[inline(never)]
-    fn route_keyless(&self, command: &Command, args: Args<'_>, parsed_request: &mut ParsedRequest) {
+    fn route_keyless(&self, command: &Command, args: Args<'_>, shard: &Shard, parsed_request: &mut ParsedRequest) {
         parsed_request.route = Route::Own;
         if let Some(service) = ServiceCommand::of(command) {
-            parsed_request.slot = service.slot(args);
+            let Some(slot) = shard.layouts().slot(service, args, parsed_request.db) else { return parsed_request.route = Route::Engine };
+            parsed_request.slot = slot;
             let owner = self.placement.core_of(parsed_request.slot);
             parsed_request.route = self.waiting(if owner == self.me { Route::Own } else { Route::Hop(owner) }, command, args);
         }

@@ -8,6 +8,9 @@ use crate::runtime::core::Core;
 use crate::txn::multi::session::script_owner;
 use base::request::Request;
 use netio::Kernel;
+use shards::Db;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::stores::ServiceCommand;
 use shards::wire::put_request;
 
 /// The largest buffer that is kept for the next `MGET` that spans shards.
@@ -129,9 +132,20 @@ impl Requests {
                 if core.connection(id).is_some_and(|conn| conn.output.len() + output.len() >= OUTPUT_BURST_BYTES) {
                     core.flush(id, output);
                 }
+                if route == Route::Engine && core.connection(id).is_some_and(|conn| self.has_stale_route(run, *next, conn.db)) {
+                    return false;
+                }
             }
         }
         core.connection(id).is_some_and(|conn| !conn.stalls.any() && !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+    }
+
+    /// Whether a request up to the next engine command was routed by the stores of another namespace, and must be parsed again.
+    fn has_stale_route(&self, run: &Run, next: usize, db: Db) -> bool {
+        let service = |request: &ParsedRequest| ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+        let uses_layout = |request: &ParsedRequest| service(request).is_some_and(ServiceCommand::depends_on_layout);
+        let mut stale = self.requests[next..run.requests.end].iter().take_while(|request| request.db != db);
+        stale.find(|request| request.route == Route::Engine || uses_layout(request)).is_some_and(uses_layout)
     }
 
     /// Sends an `MGET` to its shards, with the hashes from parsing. Returns `false` if it needs the general path.

@@ -12,7 +12,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use replication::GroupRequest;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
-use shards::command::{COMMANDS_BY_NUMBER, Handler, Keys};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys};
 use shards::{Eviction, PartitionId, Slot};
 
 /// Each evicts up to 128 keys, so these make room for a chunk of the smallest records.
@@ -158,7 +158,10 @@ fn is_idle_wait(conn: &Connection, sequence: u32) -> bool {
     let uses_no_keys = |number: u16| {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         let has_indirect_keys = matches!(properties_of(number).action, Action::Exec | Action::Namespace(NamespaceAction::Erase));
-        !matches!(command.handler, Handler::Shard(_)) && command.keys == Keys::None && !has_indirect_keys
+        // A service command stalls like this only while it waits for other requests, which are drained themselves.
+        (!matches!(command.handler, Handler::Shard(_)) || command.flags.has(Flags::SERVICE))
+            && command.keys == Keys::None
+            && !has_indirect_keys
     };
     // Such a command stalls its connection, so no reply is reserved after it.
     (conn.stalls.has(Stalls::WAIT) || (conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(uses_no_keys)))

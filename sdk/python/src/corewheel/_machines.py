@@ -33,6 +33,7 @@ class MachineEvent(Transition):
     event: str
     payload: Any
     time: int
+    store: NotRequired[int]
 
 
 def encode(value: object) -> str | None:
@@ -70,12 +71,12 @@ class Machines:
         self._change(key, "SM.DELETE", id)
 
     def watch(
-        self, *, id: str | None = None, machine: str | None = None, start: int | None = None, stop: Event | None = None
+        self, *, id: str | None = None, machine: str | None = None, start: int | str | None = None, stop: Event | None = None
     ) -> Iterator[MachineEvent]:
-        """Yields each event once, from offset `start` (0: the oldest) or from this call."""
+        """Yields each event once, from the offset or cursor `start` (0: the oldest) or from this call."""
         command = ("SM.WATCH", *options(ID=id, MACHINE=machine))
 
-        def events(offset: int) -> Iterator[MachineEvent]:
+        def events(offset: int | str) -> Iterator[MachineEvent]:
             while reply := self._transport.poll(*command, "FROM", offset, "BLOCK", POLL_MS, stop=stop or Event()):
                 page = json.loads(reply)
                 offset = page["next_offset"]

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import redis
 from redis import exceptions
+from redis.crc import key_slot
 
 Argument = str | bytes | int
 log = logging.getLogger("corewheel")
@@ -211,6 +212,10 @@ class Transport:
 def store_of(command: Sequence[Argument]) -> str:
     """Commands with the same result are expected to have the same owner."""
     service, dot, _ = str(command[0]).partition(".")
+    if service == "SM":
+        # The low byte of an ID's slot decides its store, however many the namespace has.
+        id = command[command.index("ID") + 1 if "ID" in command[:-1] else min(1, len(command) - 1)]
+        return f"SM {key_slot(str(id).encode(errors='replace')) % 256}"
     return service if dot and service != "JOB" else f"{service} {command[1:2]}"[:1000]
 
 

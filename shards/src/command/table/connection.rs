@@ -128,6 +128,12 @@ const GATEWAY: &[Row] = &[
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
         .says("", "Reports whether the server is ready, and the reason if it is not."),
+    Row::new("gateway|stores", 3, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(&[Flags::NOSCRIPT, Flags::NO_AUTH, Flags::NO_MULTI, Flags::SKIP_MONITOR, Flags::SKIP_SLOWLOG])
+        .attributes(&[Attribute::ChangesDefinitions])
+        .level(store::FeatureLevel::V4)
+        .says("count", "Records the number of state machine stores that a namespace has claimed."),
     Row::new("gateway|tls", 3, Engine)
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
