@@ -12,6 +12,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from judge.regions import behind_relays, link_ratios
 from judge.replica_set import Node, ReplicaSet, wait_for
 from judge.resp import Error
 from judge.sharded import ShardedCluster
@@ -201,6 +202,52 @@ def cold_data(old: str, new: str) -> None:
         assert list(leader.dir.glob("snap/*/*.spill"))
 
 
+def regions(old: str, new: str) -> None:
+    """A link is compressed once both of its nodes are upgraded. Reads with a bound need an upgraded leader."""
+    group = ReplicaSet(old)
+    for node, region in zip(group.nodes, ["eu", "us", "ap"], strict=True):
+        node.flags += ["--node-tags", f"region={region}"]
+    first, second, third = group.nodes
+    with behind_relays(group, [40] * 3) as relays, under_load(group.call):
+        second.flags += ["--follower-reads", "--follower-staleness-ms", "1000"]
+        restart(group, second, new)
+        assert link_ratios(group, relays)[1] > 1
+        with second.client() as client:
+            assert "MASTERDOWN" in str(client.call("GET", "order:1"))
+        first.flags += ["--leader-region", "eu"]
+        restart(group, first, new)
+        wait_for("the preferred leader", lambda: group.leader() is first)
+        wait_for("a follower read", lambda: second.call("GET", "order:1"))
+        _, upgraded, released = link_ratios(group, relays)
+        assert upgraded < 0.25 and released > 1, (upgraded, released)
+        restart(group, third, new)
+        assert link_ratios(group, relays)[2] < 0.25
+        group.verify()
+
+
+def state_machines(old: str, new: str) -> None:
+    """Namespaces get stores of their own only after the upgrade, and only if they had no state machines."""
+    define = 'SM.DEFINE m 1 {"states":["a"],"initial":"a","transitions":[]}'
+    with ReplicaSet(old, 1) as group:
+        [node] = group.nodes
+
+        def run(db: int, *lines: str) -> str:
+            with group.leader().client() as client:
+                return str([client.call(*line.split()) for line in [f"SELECT {db}", *lines]][-1])
+
+        run(1, define, "SM.CREATE m ID early")
+        restart(group, node, new)
+        run(2, define, "SM.CREATE m ID early")
+        assert "finalize-upgrade" in run(3, "SM.CONFIG STORES 4")
+        restart(group, node, old)
+        assert '"id":"early"' in run(2, "SM.GET early")
+        restart(group, node, new)
+        finalize(new, node, 0, "--yes")
+        for db in (1, 2):
+            assert "CONFLICT" in run(db, "SM.CONFIG STORES 4") and '"id":"early"' in run(db, define, "SM.GET early")
+        assert '"stores":4' in run(3, "SM.CONFIG STORES 4", "SM.STATUS")
+
+
 def check_replacement_is_refused(cluster: ShardedCluster, name: str) -> None:
     replacement = cluster.create_group(name, 1)
     [lost], [waiting] = cluster.groups[name].nodes, replacement.nodes
@@ -245,7 +292,7 @@ def main() -> None:
     parser.add_argument("--old", required=True, type=Path, help="the last release's binary")
     parser.add_argument("--new", required=True, type=Path)
     arguments = parser.parse_args()
-    for case in (replica_set, cold_data, sharded):
+    for case in (replica_set, cold_data, regions, state_machines, sharded):
         print(case.__name__, flush=True)
         case(str(arguments.old.resolve()), str(arguments.new.resolve()))
 

@@ -28,6 +28,8 @@ pub use api::groups::{
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
+#[doc(hidden)]
+pub use api::region::{REGION_TAG, STALENESS_KEY, check_region};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
 #[doc(hidden)]
 pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};

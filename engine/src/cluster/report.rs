@@ -122,6 +122,7 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
         ("applied_index", status.applied_index.to_string()),
         ("voters", voters.to_string()),
         ("voters_alive", alive.to_string()),
+        ("voter_regions", topology::voter_regions(&status.members).unwrap_or_default()),
         ("problem", status.problem.as_deref().unwrap_or_default().replace(char::is_control, " ")),
     ];
     for (field, value) in fields {

@@ -1,6 +1,7 @@
 //! Formats the cluster map as JSON, `INFO` fields and metrics.
 
 use super::Node;
+use config::replica_set::topology::voter_regions;
 use persistence::records::cluster_map::{ClusterMap, Group};
 use replication::{GroupId, Member};
 use serde_json::{Value, json};
@@ -41,7 +42,8 @@ pub(crate) fn info(node: &dyn Node, text: &mut Vec<u8>) {
     let _ = write!(text, "sharding_own_group:{}\r\nsharding_own_group_removed:{is_removed}\r\n", view.map.name(view.own));
     for (index, Group { id, name, .. }) in view.map.groups.iter().enumerate() {
         let (up, partitions) = (u8::from(node.topology(*id).is_available), view.map.partitions_of(*id).count());
-        let _ = write!(text, "sharding_group{index}:name={name},up={up},partitions={partitions}\r\n");
+        let regions = voter_regions(&node.topology(*id).members).map(|list| format!(",voter_regions={list}")).unwrap_or_default();
+        let _ = write!(text, "sharding_group{index}:name={name},up={up},partitions={partitions}{regions}\r\n");
     }
 }
 

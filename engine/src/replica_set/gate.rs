@@ -21,6 +21,7 @@ const CONFIRMED_NS: u64 = 200_000_000;
 
 const NO_LEADER: &str = "CLUSTERDOWN no leader: an election is in progress, or this node cannot reach a majority of the replica set";
 const LOADING: &str = "LOADING Corewheel is loading the dataset in memory";
+const STALE: &str = "MASTERDOWN this follower may be further behind than follower-staleness-ms allows; read from the leader";
 const NO_REPLICAOF: &str = "ERR REPLICAOF is not allowed in a replica set; copy data into it with `corewheel import`";
 
 /// What the gate needs to know about the connection that sent a request.
@@ -154,7 +155,11 @@ impl Member {
         if accepts_stale && access <= if client.uses_cluster_port { Access::Read } else { Access::MayWrite } {
             // A new member shows nothing before it has the replica set's users.
             let is_unusable = self.is_loading() || self.is_demoting() || self.definitions_version == 0;
-            return is_unusable.then_some(Refusal::Error(LOADING.into()));
+            if is_unusable || !set.link.get().is_some_and(|(handle, clock)| clock.is_some_and(|now_ns| handle.is_stale(now_ns))) {
+                return is_unusable.then_some(Refusal::Error(LOADING.into()));
+            } else if !client.uses_cluster_port {
+                return Some(Refusal::Error(STALE.into()));
+            }
         }
         if !set.knows_other_leader() {
             return Some(Refusal::NoLeader(if self.is_loading() { LOADING } else { NO_LEADER }));

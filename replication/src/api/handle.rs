@@ -61,6 +61,12 @@ impl Lease {
         self.until_ns.fetch_max(until_ns, SeqCst);
     }
 
+    #[inline]
+    pub(crate) fn is_valid(&self, term: u64, now_ns: u64) -> bool {
+        // The term is read last, so a later term's expiry is never attributed to `term`.
+        now_ns < self.until_ns.load(SeqCst) && self.term.load(SeqCst) == term
+    }
+
     pub(crate) fn revoke(&self) {
         self.until_ns.store(0, SeqCst);
     }
@@ -76,6 +82,8 @@ pub(crate) struct Positions {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) lease: Lease,
+    /// Until when a follower's data is within its bound on staleness, if it has one.
+    pub(crate) fresh_until_ns: Option<AtomicU64>,
     pub(crate) status: Mutex<Arc<Status>>,
     pub(crate) topologies: Mutex<BTreeMap<GroupId, Arc<Topology>>>,
     pub(crate) positions: Mutex<Positions>,
@@ -165,8 +173,13 @@ impl Handle {
     /// Whether no later leader can exist at `now_ns`, which must be read from the shard's clock after the request arrived.
     #[inline]
     pub fn lease_is_valid(&self, term: u64, now_ns: u64) -> bool {
-        // The term is read last, so a later term's expiry is never attributed to `term`.
-        now_ns < self.shared.lease.until_ns.load(SeqCst) && self.shared.lease.term.load(SeqCst) == term
+        self.shared.lease.is_valid(term, now_ns)
+    }
+
+    /// Whether a follower's data may be older than its bound allows. `now_ns` reads the shard's clock.
+    #[doc(hidden)]
+    pub fn is_stale(&self, now_ns: impl FnOnce() -> u64) -> bool {
+        self.shared.fresh_until_ns.as_ref().is_some_and(|until| now_ns() >= until.load(SeqCst))
     }
 
     /// The latest status.

@@ -6,5 +6,6 @@ pub(crate) mod config;
 pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod message;
+pub(crate) mod region;
 pub(crate) mod status;
 pub(crate) mod supervision;

@@ -145,6 +145,7 @@ impl Remote {
         let leader = self.find_leader(node).await?;
         let mut connection = self.connect(node, &leader).await?;
         self.exchange(&mut connection, Call::Tunnel, node.call_timeout()).await??;
+        connection.writer.sends_credentials = true;
         let spliced = async { tunnel::splice(node, connection, socket).await.map_err(|error| self.unavailable(&error)) };
         race(spliced, self.deposed(node, &leader)).await
     }

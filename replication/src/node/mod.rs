@@ -5,6 +5,7 @@ mod clocks;
 pub(crate) mod compaction;
 mod cores;
 pub(crate) mod discovery;
+mod freshness;
 pub(crate) mod leadership;
 pub(crate) mod levels;
 mod peers;
@@ -80,6 +81,11 @@ impl Node {
     /// The latest membership in the log, committed or not.
     fn membership(&self) -> Rc<Membership> {
         self.log.state().tail.membership.clone()
+    }
+
+    /// Whether some member is in another region.
+    pub(crate) fn spans_regions(&self) -> bool {
+        self.membership().nodes.values().any(|info| self.config.node.is_remote(info))
     }
 
     pub(crate) fn was_removed(&self, id: MemberId) -> bool {

@@ -4,7 +4,7 @@ use super::Node;
 use crate::log::batch::Splitter;
 use crate::log::record::{Command, payload_bytes};
 use crate::raft::Proposal;
-use crate::runtime::{Sleep, sleep};
+use crate::runtime::{Instant, Sleep, now, sleep};
 use crate::{Election, Event, InjectedBug, Payload};
 use futures_util::FutureExt;
 use shards::wal::Lsn;
@@ -21,6 +21,11 @@ const FRAGMENTS_IN_FLIGHT: usize = 16;
 /// that takes longer than the delay, as it does between regions.
 const BUSY_FRAGMENT_BYTES: usize = 4096;
 const BUSY_DELAY: Duration = Duration::from_millis(5);
+/// Between regions, waiting for a commit would add up to a round trip. Further small fragments are paced instead: this many in the time
+/// of one commit, at intervals within these limits.
+const PACED_FRAGMENTS: u32 = 14;
+const PACE_MIN: Duration = Duration::from_millis(1);
+const PACE_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct CoreQueue {
@@ -40,6 +45,9 @@ struct InFlight {
     lsns: Option<Vec<Lsn>>,
     /// Ends [`BUSY_DELAY`] after the proposal, if it has [`BUSY_FRAGMENT_BYTES`].
     busy_delay: Option<Sleep>,
+    proposed: Instant,
+    /// Between regions, ends when the next paced fragment is due.
+    pace: Option<Sleep>,
 }
 
 pub(super) struct Proposer {
@@ -49,6 +57,8 @@ pub(super) struct Proposer {
     splitter: Splitter,
     in_flight: VecDeque<InFlight>,
     read_round: Option<u64>,
+    /// How long the last fragment took to commit.
+    commit_time: Duration,
 }
 
 enum Step {
@@ -120,10 +130,14 @@ impl Proposer {
     fn next_fragment(&mut self, node: &Node, cx: &mut Context<'_>) -> Option<Step> {
         let fragment_bytes = node.config.limits.fragment_bytes;
         let is_small = self.splitter.is_idle() && self.queued_bytes < fragment_bytes;
-        let in_flight_max = if is_small { SMALL_FRAGMENTS_IN_FLIGHT } else { FRAGMENTS_IN_FLIGHT };
         // Followers alone can commit, so the leader's own disk needs a separate limit.
-        let is_backlogged = self.in_flight.len() >= in_flight_max || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
+        let is_backlogged =
+            self.in_flight.len() >= FRAGMENTS_IN_FLIGHT || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
         if is_backlogged || self.splitter.is_idle() && self.queued_bytes == 0 || !node.can_propose() {
+            return None;
+        }
+        let is_paced = is_small && self.in_flight.len() >= SMALL_FRAGMENTS_IN_FLIGHT;
+        if is_paced && self.in_flight.back_mut()?.pace.as_mut().is_none_or(|pace| pace.poll_unpin(cx).is_pending()) {
             return None;
         }
         let busy_delay = self.in_flight.back_mut().and_then(|last| last.busy_delay.as_mut());
@@ -147,6 +161,7 @@ impl Proposer {
         node.publish_positions();
         while let Some(Poll::Ready(outcome)) = self.in_flight.front_mut().map(|first| first.proposal.poll_unpin(cx)) {
             let Some(index) = outcome else { return Poll::Ready(Step::Demote) };
+            self.commit_time = now() - self.in_flight[0].proposed;
             if let Some(lsns) = self.in_flight.pop_front().and_then(|first| first.lsns) {
                 self.report_commit(node, index, &lsns);
             }
@@ -182,8 +197,8 @@ impl Node {
     pub(super) async fn lead(self: &Rc<Self>, term: u64) -> bool {
         tracing::info!("leading term {term}");
         let queues = (0..self.config.cores).map(|_| CoreQueue::default()).collect();
-        let proposer =
-            Proposer { term, queues, queued_bytes: 0, splitter: Splitter::default(), in_flight: VecDeque::new(), read_round: None };
+        let (splitter, in_flight, commit_time) = Default::default();
+        let proposer = Proposer { term, queues, queued_bytes: 0, splitter, in_flight, read_round: None, commit_time };
         self.proposer.replace(Some(proposer));
         self.extend_lease();
         self.cores.update_all(|core| (core.leading, core.drains) = (true, 0));
@@ -199,7 +214,10 @@ impl Node {
                     let is_large =
                         matches!(&command, Command::Fragment(fragment) if payload_bytes(&fragment.pieces) >= BUSY_FRAGMENT_BYTES);
                     let (proposal, busy_delay) = (self.raft().propose(term, command).await, is_large.then(|| sleep(BUSY_DELAY)));
-                    self.with_proposer(term, |proposer| proposer.in_flight.push_back(InFlight { proposal, lsns, busy_delay }));
+                    self.with_proposer(term, |proposer| {
+                        let pace = self.spans_regions().then(|| sleep((proposer.commit_time / PACED_FRAGMENTS).clamp(PACE_MIN, PACE_MAX)));
+                        proposer.in_flight.push_back(InFlight { proposal, lsns, busy_delay, proposed: now(), pace });
+                    });
                 }
                 Step::Heartbeat => self.raft().send_heartbeat().await,
                 Step::Demote => break,

@@ -35,7 +35,8 @@ impl Shard {
         // The channels are bounded in bytes by their senders, which must never block.
         let (sender, inbox) = flume::unbounded();
         let (events, receivers): (Vec<_>, Vec<_>) = (0..config.cores).map(|_| flume::unbounded()).unzip();
-        let shared = Arc::new(Shared { vitals: Vitals::new(config.cores), ..Shared::default() });
+        let fresh_until_ns = config.node.staleness_max().map(|_| 0.into());
+        let shared = Arc::new(Shared { vitals: Vitals::new(config.cores), fresh_until_ns, ..Shared::default() });
         Ok((Handle { shared: shared.clone(), inbox: sender, events: receivers.into() }, Shard { config, shared, inbox, events }))
     }
 
@@ -125,6 +126,9 @@ impl Node {
         spawn(self.clone().announce());
         spawn(self.clone().maintain_membership());
         spawn(self.clone().give_way_when_impaired());
+        if let Some(bound) = self.config.node.staleness_max() {
+            spawn(self.clone().track_freshness(bound));
+        }
         self.compact().await
     }
 

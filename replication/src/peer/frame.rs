@@ -1,9 +1,9 @@
 //! Frames: `length u32 | body | trailer`, where the length counts the body and the trailer.
 //!
 //! Without a shared secret, the trailer is a CRC-32C. With one, the body is encrypted with AES-256-GCM, the trailer is the tag, and
-//! the nonce counts the frames in that direction.
+//! the nonce counts the frames in that direction. Between regions, [`compression`] comes first.
 
-use super::PeerError;
+use super::{PeerError, compression};
 use crate::encoding::Encoding;
 use crate::platform::Socket;
 use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX};
@@ -44,6 +44,7 @@ pub(crate) struct Reader {
     socket: BufReader<ReadHalf<Box<dyn Socket>>>,
     cipher: Option<Cipher>,
     bytes_max: usize,
+    is_between_regions: bool,
 }
 
 impl Reader {
@@ -68,7 +69,7 @@ impl Reader {
         };
         frame.truncate(body_bytes);
         self.bytes_max = self.bytes_max.max(FRAME_BYTES_MAX);
-        Ok(frame)
+        if self.is_between_regions { compression::decode(frame) } else { Ok(frame) }
     }
 
     pub(crate) async fn receive<T: Encoding>(&mut self) -> Result<T, PeerError> {
@@ -79,11 +80,17 @@ impl Reader {
 pub(crate) struct Writer {
     socket: WriteHalf<Box<dyn Socket>>,
     cipher: Option<Cipher>,
+    is_between_regions: bool,
+    /// A tunnel's requests hold passwords beside clients' data, so their compressed length could reveal a password.
+    pub(crate) sends_credentials: bool,
 }
 
 impl Writer {
     /// `frame` starts with four bytes for the length.
     async fn finish(&mut self, mut frame: Vec<u8>) -> Result<(), PeerError> {
+        if self.is_between_regions {
+            compression::encode(&mut frame, 4, !self.sends_credentials);
+        }
         if let Some(cipher) = &mut self.cipher {
             let nonce = cipher.next_nonce();
             let tag =
@@ -131,8 +138,19 @@ pub(crate) struct Connection {
 impl Connection {
     pub(super) fn new(socket: Box<dyn Socket>, incoming: Option<Cipher>, outgoing: Option<Cipher>) -> Connection {
         let (read, write) = tokio::io::split(socket);
-        let reader = Reader { socket: BufReader::with_capacity(16 << 10, read), cipher: incoming, bytes_max: FIRST_FRAME_BYTES_MAX };
-        Connection { reader, writer: Writer { socket: write, cipher: outgoing }, level: FeatureLevel::OLDEST }
+        let reader = Reader {
+            socket: BufReader::with_capacity(16 << 10, read),
+            cipher: incoming,
+            bytes_max: FIRST_FRAME_BYTES_MAX,
+            is_between_regions: false,
+        };
+        let writer = Writer { socket: write, cipher: outgoing, is_between_regions: false, sends_credentials: false };
+        Connection { reader, writer, level: FeatureLevel::OLDEST }
+    }
+
+    /// Applies the handshake's agreement on compression to all later frames.
+    pub(super) fn set_between_regions(&mut self, is_agreed: bool) {
+        (self.reader.is_between_regions, self.writer.is_between_regions) = (is_agreed, is_agreed);
     }
 
     /// Raises the frame limit of an authenticated connection to that of calls between groups.

@@ -2,12 +2,12 @@
 //!
 //! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The flags only let a mismatch be
 //! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer, each with the sender's
-//! [`Levels`].
+//! [`Levels`] and its offer of [`compression`].
 
 use super::frame::{Cipher, Connection};
 use super::levels::Levels;
 use super::message::{Hello, Purpose, Standing, Welcome};
-use super::{PeerError, within};
+use super::{PeerError, compression, within};
 use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
 use crate::node::Node;
@@ -81,7 +81,9 @@ pub(crate) async fn dial(
         let (cluster_name, address) = (node.config.cluster_name.clone(), node.config.node.peer_address.clone());
         let hello = Hello { cluster_name, cluster: node.cluster(), from: node.id, address, to, purpose };
         send_with_levels(node, &mut connection, &hello).await?;
-        let (welcome, levels) = receive_with_levels::<Result<Welcome, String>>(&mut connection).await?;
+        let (welcome, levels, compresses) = receive_with_levels::<Result<Welcome, String>>(node, &mut connection).await?;
+        connection.set_between_regions(compresses);
+        connection.writer.sends_credentials = purpose == Purpose::Tunnel;
         let welcome = welcome.map_err(PeerError::Refused)?;
         check_levels(node, levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
         if to.is_some() {
@@ -98,14 +100,17 @@ pub(crate) async fn dial_member(node: &Node, id: MemberId, purpose: Purpose) -> 
 }
 
 async fn send_with_levels(node: &Node, connection: &mut Connection, message: &impl Encoding) -> Result<(), PeerError> {
-    connection.writer.send_bytes(&message.encode(Levels::starting_at(node.feature_level()).prefix())).await
+    let prefix = [Levels::starting_at(node.feature_level()).prefix(), compression::offer(node.config.node.region())].concat();
+    connection.writer.send_bytes(&message.encode(prefix)).await
 }
 
-async fn receive_with_levels<T: Encoding>(connection: &mut Connection) -> Result<(T, Levels), PeerError> {
+/// Also returns whether the frames after the handshake are compressed.
+async fn receive_with_levels<T: Encoding>(node: &Node, connection: &mut Connection) -> Result<(T, Levels, bool), PeerError> {
     let frame = connection.reader.receive_bytes().await?;
     let levels = Levels::of_frame(&frame);
     connection.level = levels.highest;
-    Ok((T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?, levels))
+    let compresses = compression::is_agreed(node.config.node.region(), Levels::rest(&frame));
+    Ok((T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?, levels, compresses))
 }
 
 fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String> {
@@ -138,11 +143,11 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
 
 pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Connection, Hello), PeerError> {
     let mut connection = secure(&node.config, socket, None).await?;
-    let hello = receive_with_levels::<Hello>(&mut connection).await;
+    let hello = receive_with_levels::<Hello>(node, &mut connection).await;
     if matches!(hello, Err(PeerError::Authentication)) {
         connection.writer.reject().await;
     }
-    let (hello, levels) = hello?;
+    let (hello, levels, compresses) = hello?;
     let admitted = admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
     if let (Ok(()), Some(_), Some(cluster)) = (&admitted, hello.to, hello.cluster) {
         node.adopt_cluster(cluster);
@@ -150,5 +155,6 @@ pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Conn
         node.learn_level(hello.from, levels.highest);
     }
     send_with_levels(node, &mut connection, &admitted.clone().map(|()| node.welcome())).await?;
+    connection.set_between_regions(compresses);
     admitted.map(|()| (connection, hello)).map_err(PeerError::Refused)
 }

@@ -34,6 +34,11 @@ impl Levels {
         }
     }
 
+    /// What follows the levels in a frame. Empty if it has none.
+    pub(super) fn rest(frame: &[u8]) -> &[u8] {
+        frame.strip_prefix(MAGIC).and_then(|levels| levels.get(2..)).unwrap_or_default()
+    }
+
     /// Fails unless both nodes can run at one level. The message suits the logs of both.
     pub(super) fn check(self, address: &str, other: Levels, other_address: &str) -> Result<(), String> {
         let (needed, (highest, outdated)) = (self.lowest.max(other.lowest), (self.highest, address).min((other.highest, other_address)));

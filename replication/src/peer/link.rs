@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most calls that wait to be sent, and the most that wait for a reply.
-pub(super) const CALLS_MAX: usize = 32;
+pub(crate) const CALLS_MAX: usize = 32;
 
 type Responder = oneshot::Sender<Result<Reply, PeerError>>;
 

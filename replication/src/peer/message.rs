@@ -116,6 +116,8 @@ pub(crate) enum Call {
         request: Box<Intervention>,
         hops: u8,
     },
+    /// Asks for the commit index of a leader that holds its lease.
+    ReadIndex,
 }
 
 impl Call {
@@ -124,7 +126,7 @@ impl Call {
         match self {
             Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
-            Call::Examine | Call::Intervene { .. } => FeatureLevel::V4,
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex => FeatureLevel::V4,
         }
     }
 
@@ -135,7 +137,8 @@ impl Call {
             Call::Heartbeat(append) => append.entries.is_empty() && append.is_valid(sender),
             Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
-            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } | Call::Examine | Call::Intervene { .. } => true,
+            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex => true,
         }
     }
 }
@@ -177,6 +180,7 @@ pub(crate) enum Reply {
     Digest(Option<Digest>),
     Admin(Result<AdminReply, AdminError>),
     Examined { progress: Progress, you_were_removed: bool, condition: Box<Condition> },
+    ReadIndex(Option<u64>),
 }
 
 const _: () = assert!(size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35, "older peers could not decode any call");

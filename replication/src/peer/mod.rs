@@ -1,6 +1,7 @@
 //! The peer protocol: authenticated connections that carry framed messages.
 
 mod broadcast;
+mod compression;
 mod frame;
 pub(crate) mod handshake;
 pub(crate) mod levels;
@@ -15,7 +16,7 @@ pub(crate) mod tunnel;
 
 pub(crate) use broadcast::BroadcastQueue;
 pub(crate) use frame::Connection;
-pub(crate) use link::Link;
+pub(crate) use link::{CALLS_MAX, Link};
 
 use std::time::Duration;
 

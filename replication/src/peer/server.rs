@@ -134,6 +134,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             you_were_removed: node.was_removed(hello.from),
             condition: Box::new(node.condition()),
         },
+        Call::ReadIndex => Reply::ReadIndex(node.read_index()),
         Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),
         Call::Digest { .. } => Reply::Done,
         Call::Broadcast(messages) => {

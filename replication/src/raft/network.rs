@@ -5,7 +5,7 @@ use super::convert::{RaftSnapshot, RaftVote, log_id, position};
 use crate::log::record::StoredSnapshot;
 use crate::node::Node;
 use crate::peer::message::{Append, Appended, Ballot, Call, Reply};
-use crate::peer::{Link, PeerError, snapshot};
+use crate::peer::{CALLS_MAX, Link, PeerError, snapshot};
 use crate::runtime::{race, timeout};
 use crate::{MemberId, NodeInfo};
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Unanswered append requests per follower. Each holds about one fragment's worth of entries.
+/// Unanswered append requests per follower. Each holds about one fragment's worth of entries. Between regions, the link's limit applies.
 const APPENDS_IN_FLIGHT: usize = 8;
 /// How long a new commit index waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
@@ -124,8 +124,8 @@ impl NetStreamAppend<Types> for Client {
             {
                 return Ok(stream::once(self.heartbeat(append)).boxed_local());
             }
-            let client = &*self;
-            Ok(coalesce(requests).map(move |append| client.send(append)).buffered(APPENDS_IN_FLIGHT).boxed_local())
+            let (client, in_flight) = (&*self, if self.node.spans_regions() { CALLS_MAX } else { APPENDS_IN_FLIGHT });
+            Ok(coalesce(requests).map(move |append| client.send(append)).buffered(in_flight).boxed_local())
         })
     }
 }

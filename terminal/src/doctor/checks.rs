@@ -29,11 +29,17 @@ pub(super) struct Finding {
     pub(super) fix: String,
 }
 
-fn good(check: &'static str, measured: impl Into<String>) -> Option<Finding> {
+pub(super) fn good(check: &'static str, measured: impl Into<String>) -> Option<Finding> {
     Some(Finding { check, verdict: Verdict::Good, measured: measured.into(), reason: String::new(), fix: String::new() })
 }
 
-fn finding(check: &'static str, verdict: Verdict, measured: impl Into<String>, reason: &str, fix: impl Into<String>) -> Option<Finding> {
+pub(super) fn finding(
+    check: &'static str,
+    verdict: Verdict,
+    measured: impl Into<String>,
+    reason: &str,
+    fix: impl Into<String>,
+) -> Option<Finding> {
     Some(Finding { check, verdict, measured: measured.into(), reason: reason.to_owned(), fix: fix.into() })
 }
 
@@ -47,7 +53,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         reason: "This is affecting the server now.".to_owned(),
         fix: problem.fix,
     });
-    now.chain(checks.iter().filter_map(|check| check(facts))).chain(machine(facts)).collect()
+    now.chain(checks.iter().filter_map(|check| check(facts))).chain(super::regions::examine(&facts.info)).chain(machine(facts)).collect()
 }
 
 /// Redis and its derivatives fork to save, so they need different host settings.

@@ -6,6 +6,7 @@ mod bundle;
 mod checks;
 mod facts;
 mod redaction;
+mod regions;
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;

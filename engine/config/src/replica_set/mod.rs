@@ -2,6 +2,7 @@
 
 pub mod group_name;
 pub(super) mod options;
+mod region;
 mod tls;
 pub mod topology;
 
@@ -54,6 +55,7 @@ impl ReplicaSetConfig {
         let mut raft = replication::Config::new(dir, settings.cpus.len() as u16, String::new());
         raft.cluster_name = settings.peer_option("replica-set-name").to_owned();
         raft.node = node_info(settings, listen)?;
+        region::configure(settings, &mut raft.node)?;
         raft.discovery = discovery(settings)?;
         raft.timeouts = Timeouts {
             heartbeat: ms("peer-heartbeat-ms"),

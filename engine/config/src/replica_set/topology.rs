@@ -95,6 +95,15 @@ pub fn voters(status: &Status) -> (usize, usize) {
     (voters().filter(|member| member.health == Health::Alive).count(), voters().count())
 }
 
+/// The region of each voter, as in `eu+eu+us`, with `?` for none. `None` if no member has a region.
+pub fn voter_regions(members: &[Member]) -> Option<String> {
+    members.iter().find_map(|member| member.info.region())?;
+    let voters = members.iter().filter(|member| member.role != Role::Learner);
+    let mut regions: Vec<&str> = voters.map(|member| member.info.region().unwrap_or("?")).collect();
+    regions.sort_unstable();
+    Some(regions.join("+"))
+}
+
 /// Redis's default replica priority, or 0 for a member that cannot become leader.
 pub fn sentinel_priority(member: &Member) -> u32 {
     if member.role == Role::Learner { 0 } else { 100 }
