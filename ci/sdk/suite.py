@@ -77,10 +77,12 @@ class Sdks(unittest.TestCase):
 
     def test_python(self) -> None:
         self.namespace = 1
+        self.call_all([("SM.CONFIG", "STORES", 4)])
         self.run_client(f"{PYTHON} python/tests/test_client.py -v")
 
     def test_typescript(self) -> None:
         self.namespace = 2
+        self.call_all([("SM.CONFIG", "STORES", 4)])
         self.run_client("node --test-reporter=spec typescript/tests/client.test.js")
 
     def test_go(self) -> None:
