@@ -47,3 +47,6 @@ drop extension citext; drop extension citext cascade; table e; select extname fr
 select to_char(timestamptz '2020-01-01 00:00+05:30', 'TZH:TZM'), 'a'::information_schema.sql_identifier::text;
 select pg_relation_is_updatable('b'::regclass, true), pg_index_column_has_property('m_pkey'::regclass, 1, 'nulls_last');
 select typname from pg_class join pg_type on pg_type.oid = reltype where relname = 'pg_class';
+-- Some drivers choose their codecs by these names.
+create type shade as enum ('dark'); create domain any_shade as shade; create domain tally as int;
+select typname, typcategory, typinput::text, typoutput::text, typreceive::text, typsend::text from pg_type where typname in ('shade', 'any_shade', 'tally') order by 1;

@@ -71,20 +71,23 @@ pub(super) fn rows(selection: &Selection) -> Vec<Row> {
 
 fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
     let (Type::User(user), function) = (ty, |name| builtin::function(name, None)) else { return Vec::new() };
-    match (&user.kind, object(context, user.oid).and_then(|object| object.domain())) {
+    let mut own = match (&user.kind, object(context, user.oid).and_then(|object| object.domain())) {
         (UserKind::Domain(inner, typmod), Some(table)) => {
             let column = &table.columns[0];
             Vec::from(fields![
-                typtype: "d", typinput: function("domain_in"), typbasetype: inner.oid(), typtypmod: *typmod, typnotnull: column.not_null,
+                typtype: "d", typinput: function("domain_in"), typreceive: function("domain_recv"),
+                typbasetype: inner.oid(), typtypmod: *typmod, typnotnull: column.not_null,
                 typndims: i64::from(matches!(inner, Type::Array(_))), typdefaultbin: column.default.as_deref(),
                 typdefault: column.default.as_ref().map(|text| definitions::sql(context, table, text, false)),
             ])
         }
-        (UserKind::Enum(_), _) => {
-            fields![typtype: "e", typcategory: "E", typinput: function("enum_in"), typoutput: function("enum_out")].into()
-        }
+        (UserKind::Enum(_), _) => fields![typtype: "e", typinput: function("enum_in"), typreceive: function("enum_recv")].into(),
         _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid].into(),
+    };
+    if ty.base().labels().is_some() {
+        own.extend(fields![typcategory: "E", typoutput: function("enum_out"), typsend: function("enum_send")]);
     }
+    own
 }
 
 /// The catalogs list a composite type as a relation too.
