@@ -144,7 +144,7 @@ impl Relation {
         let (table, filter) = (table.clone(), filter.cloned());
         let statistics = match &partitions[..] {
             [] => path.statistics(context).await?,
-            all => TableStatistics::of_size(all.iter().map(|partition| partition.statistics.rows).sum()),
+            all => context.combined_statistics(&table, &Vec::from_iter(all.iter().map(|partition| &partition.statistics))),
         };
         let mut estimate = path.estimate(path.extent(context, &statistics).await?, &statistics);
         if !partitions.is_empty() {

@@ -15,6 +15,7 @@ use sql_types::{Datum, Result};
 
 pub use self::column::ColumnSummary;
 pub use self::selectivity::selectivity;
+use crate::partitions::is_aligned;
 use crate::{Context, layout, leave_io_thread, lock};
 
 const SAMPLE_ROWS: usize = 2048;
@@ -69,6 +70,12 @@ impl TableStatistics {
 }
 
 impl Sample {
+    fn new(table: &Arc<Table>, table_rows: u64, rows: Vec<(Bytes, Bytes)>) -> Arc<Self> {
+        let columns = table.columns.iter().map(|_| OnceLock::new()).collect::<Vec<_>>();
+        let bytes = rows.iter().map(|row| size_of_val(row) + row.0.len() + row.1.len()).sum::<usize>() + size_of_val(&columns[..]);
+        Arc::new(Self { table: table.clone(), table_rows, rows, bytes, taken: Instant::now(), columns })
+    }
+
     fn is_current(&self, table: &Arc<Table>, rows: u64) -> bool {
         let has_grown = rows.abs_diff(self.table_rows) as f64 > GROWTH_MAX * self.table_rows as f64;
         Arc::ptr_eq(&self.table, table) && !has_grown && self.taken.elapsed() < SAMPLE_LIFETIME
@@ -85,9 +92,9 @@ impl Sample {
 }
 
 impl Samples {
-    fn insert(&self, key: (Oid, Oid), sample: Arc<Sample>) {
+    fn insert(&self, key: (Oid, Oid), sample: Arc<Sample>) -> Arc<Sample> {
         let mut samples = lock(&self.0);
-        samples.insert(key, sample);
+        samples.insert(key, sample.clone());
         samples.retain(|_, sample| sample.taken.elapsed() < SAMPLE_LIFETIME);
         let mut bytes: usize = samples.values().map(|sample| sample.bytes).sum();
         while bytes > CACHE_BYTES_MAX
@@ -95,10 +102,33 @@ impl Samples {
         {
             bytes -= samples.remove(&oldest).map_or(0, |sample| sample.bytes);
         }
+        sample
     }
 }
 
 impl Context {
+    /// Combines the statistics of some partitions of a table. Those whose columns are in another order add only their size.
+    #[doc(hidden)]
+    pub fn combined_statistics(&self, table: &Arc<Table>, partitions: &[&TableStatistics]) -> TableStatistics {
+        let size = TableStatistics::of_size(partitions.iter().map(|own| own.rows).sum());
+        let parts = Vec::from_iter(partitions.iter().filter_map(|own| own.sample.as_ref()).filter(|own| is_aligned(&own.table, table)));
+        if parts.len() <= 1 {
+            return TableStatistics { sample: parts.first().copied().cloned(), ..size };
+        }
+        // A collision can only spoil an estimate.
+        let members = parts.iter().fold(table.oid, |hash, own| hash.wrapping_mul(0x9e37_79b1) ^ own.table.oid);
+        let (key, table_rows) = ((self.catalog().database().oid, members), parts.iter().map(|own| own.table_rows).sum::<u64>());
+        let samples = &self.session().instance.samples;
+        let known = lock(&samples.0).get(&key).filter(|sample| sample.is_current(table, table_rows)).cloned();
+        let sample = known.unwrap_or_else(|| {
+            let count = parts.iter().map(|own| own.rows.len() as u64 * table_rows / own.table_rows).fold(SAMPLE_ROWS as u64, u64::min);
+            let rows = parts.iter().flat_map(|own| own.rows.iter().take((count * own.table_rows).div_ceil(table_rows) as usize));
+            let copies = rows.map(|(key, value)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            samples.insert(key, Sample::new(table, table_rows, copies.collect()))
+        });
+        TableStatistics { sample: Some(sample), ..size }
+    }
+
     /// Counts the rows that a table stores itself, and samples them unless a recent sample still fits.
     #[doc(hidden)]
     pub async fn table_statistics(&self, table: &Arc<Table>) -> Result<TableStatistics> {
@@ -113,11 +143,7 @@ impl Context {
             let count = SAMPLE_ROWS.min(table_rows as usize);
             let positions = rand::seq::index::sample(&mut SmallRng::seed_from_u64(0), table_rows as usize, count);
             let rows = store.sample(&range, &Vec::from_iter(positions.iter().map(|position| position as u64)), SAMPLE_BYTES_MAX).await?;
-            let columns = table.columns.iter().map(|_| OnceLock::new()).collect::<Vec<_>>();
-            let bytes = rows.iter().map(|row| size_of_val(row) + row.0.len() + row.1.len()).sum::<usize>() + size_of_val(&columns[..]);
-            let taken = Arc::new(Sample { table: table.clone(), table_rows, rows, bytes, taken: Instant::now(), columns });
-            samples.insert(key, taken.clone());
-            sample = Some(taken);
+            sample = Some(samples.insert(key, Sample::new(table, table_rows, rows)));
         }
         Ok(TableStatistics { sample, ..TableStatistics::of_size(table_rows as f64 + uncommitted) })
     }
