@@ -59,6 +59,13 @@ class OneServer(unittest.TestCase):
         with self.server.engine.client() as client:
             return client.call(*arguments)
 
+    def test_reading_an_own_write_needs_no_request(self) -> None:
+        self.db.execute("BEGIN; UPDATE t SET v = 7 WHERE k = 1; SELECT v FROM t WHERE k = 1")
+        outcome(self.db, "SELECT v FROM t WHERE k = 1")
+        self.engine("CONFIG", "RESETSTAT")
+        self.assertEqual(outcome(self.db, "SELECT v FROM t WHERE k = 1"), [(7,)])
+        self.assertNotIn("sql.get", str(self.engine("INFO", "commandstats")))
+
     def commands(self, sql: str) -> set[str]:
         """Which of some engine commands a statement needs, once it has been planned."""
         self.db.execute(sql)

@@ -107,14 +107,25 @@ impl Plan {
         }
     }
 
-    /// Whether a short plan reads at most one row of the snapshot.
-    pub(crate) async fn is_point_access(&self, context: &Context) -> Result<bool> {
-        let path = match &self.operation {
-            Operation::Query { plan: QueryPlan::Simple(select), .. } => select.path(),
-            Operation::Modify(modify) => modify.path(),
-            other => return Ok(matches!(other, Operation::Insert(_))),
+    /// Marks the statement if a short plan reads at most one row of the snapshot.
+    pub(crate) async fn declare_point_access(&self, context: &Context) -> Result<()> {
+        let (path, is_plain) = match &self.operation {
+            Operation::Query { plan: QueryPlan::Simple(select), .. } => (select.path(), select.returns_columns() && self.ctes.is_empty()),
+            Operation::Modify(modify) => (modify.path(), false),
+            _ => (None, false),
         };
-        Ok(if let Some(path) = path { path.point_lookup(context).await?.is_some() } else { false })
+        let holder = if let Some(path) = path { path.point_lookup(context).await? } else { None };
+        if holder.is_some() || matches!(self.operation, Operation::Insert(_)) {
+            context.transaction().expect_point_access();
+        }
+        // A split does not wait for the parent's guard, so reading one's own write needs the partition's too.
+        if let Some(holder) = holder.filter(|_| is_plain) {
+            let relations = self.accesses.iter().map(|access| access.relation).chain(holder.rules.parent).chain([holder.table().oid]);
+            context
+                .transaction()
+                .trust_catalog_if_guarded(relations.map(|oid| crate::layout::catalog_key(crate::layout::record::TABLE, oid)));
+        }
+        Ok(())
     }
 
     /// The input of `CALL`.

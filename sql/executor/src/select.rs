@@ -75,9 +75,12 @@ impl Select {
 
     /// Whether the query returns columns of one row, found by its primary key.
     pub(crate) fn is_plain_lookup(&self) -> bool {
-        self.path.as_ref().is_some_and(|path| path.is_primary_key_lookup())
-            && self.query.filter.iter().all(|filter| !filter.needs_io())
-            && self.query.output.iter().all(|expr| expr.as_column().is_some())
+        self.path.as_ref().is_some_and(|path| path.is_primary_key_lookup()) && self.returns_columns()
+    }
+
+    /// Whether the query returns columns of its table, and reads no other.
+    pub(crate) fn returns_columns(&self) -> bool {
+        self.query.filter.iter().all(|filter| !filter.needs_io()) && self.query.output.iter().all(|expr| expr.as_column().is_some())
     }
 
     pub(crate) fn as_expression(&self) -> Option<&Expr> {

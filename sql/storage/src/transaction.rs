@@ -253,6 +253,13 @@ impl Transaction {
         state.is_point_access = state.isolation == Isolation::ReadCommitted;
     }
 
+    /// A point access needs no request just to check the catalog, if the transaction has guarded all definitions that it uses.
+    #[doc(hidden)]
+    pub fn trust_catalog_if_guarded(&self, mut descriptors: impl Iterator<Item = Bytes>) {
+        let state = &mut *self.state();
+        state.is_catalog_checked |= state.check_catalog().is_ok() && descriptors.all(|key| state.held_guards.contains_key(&key));
+    }
+
     /// The revision of the snapshot's last commit that called [`Transaction::change_catalog`], or zero. Clears the expectation.
     pub async fn catalog_version(&self) -> Result<u64> {
         self.state().expected_catalog = None;

@@ -89,8 +89,8 @@ impl Session {
         let (plan, parameters) = instantiated?;
         let context = Context::new(self.scope.clone(), parameters);
         context.authorize(&plan.accesses).await?;
-        if plan.is_short && self.scope.session.database.store.is_distributed() && Box::pin(plan.is_point_access(&context)).await? {
-            self.scope.transaction.expect_point_access();
+        if plan.is_short && self.scope.session.database.store.is_distributed() {
+            Box::pin(plan.declare_point_access(&context)).await?;
         }
         let outcome = match destination {
             Destination::Client if plan.call.is_some() => Box::pin(self.run_call(&plan, &context)).await?,
