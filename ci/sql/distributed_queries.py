@@ -31,6 +31,7 @@ QUERIES = [
     ("select count(*), avg(weight) from sale where weight < 0", "", 3),
     ("select id from sale where seller = 14", "", 8),
     ("select c.mood::text, count(*) from customer c group by c.mood", "", 9),
+    ("select nation, count(*) from customer group by rollup (nation)", "", 21),
     ("select count(distinct weight) from sale", "", 24),
     ("select distinct nation from customer", "", 18),
     ("select id, price from sale order by seller desc, id limit 5 offset 2", "", 21),
@@ -106,6 +107,29 @@ class Queries(unittest.TestCase):
         self.assertEqual((len(scans), sum(scans)), (3, 4000))
         wait_for("the metrics", lambda: all(self.metric("sent_bytes_total")))
 
+    def test_the_branches_of_a_union_stay_in_order(self) -> None:
+        sql = "select 0 union all select 1 from sale union all select 2 from customer"
+        self.assertEqual(outcome(self.db, sql), [(0,)] + [(1,)] * 4000 + [(2,)] * 3000)
+
+    def test_estimates_combine_the_partitions(self) -> None:
+        self.db.execute("set enable_cardinality_feedback = off")
+        self.assertEqual([explain(self.db, f"select distinct {name} from customer")[0]["Plan Rows"] for name in ("nation", "code")], [6, 50])
+
+    @unittest.skipIf("--quick" in sys.argv, "ci/full runs it")
+    def test_a_node_at_its_task_limit_fails_no_query(self) -> None:
+        joins = " ".join(f"left join nation n{number} on n{number}.id = s.id % 5" for number in range(14))
+        sql = f"select s.id || repeat('x', 500) from sale s {joins}, generate_series(1, 10000)"
+        expected = outcome(self.db, TOTAL)
+        with contextlib.ExitStack() as stalled:
+            # Results that nobody reads keep their tasks: 17 times 15 on the first group, and one more.
+            for query in [sql] * 17 + [sql.replace(joins, "")]:
+                greedy = stalled.enter_context(contextlib.closing(self.connect()))
+                greedy.execute("set enable_nestloop = off")
+                greedy.pgconn.send_query(query.encode())
+            wait_for("the tasks", lambda: self.metric("tasks")[0] == 256)
+            self.assertEqual(outcome(self.db, TOTAL), expected)
+            self.assertIn("256 tasks", str(explain(self.db, TOTAL, analyze=True)))
+
     def test_pruned_partitions_need_no_worker(self) -> None:
         keys = ", ".join(str(key) for (key,) in outcome(self.db, "select id from customer_2 limit 3"))
         self.db.execute("set min_distributed_rows = 1")
@@ -154,7 +178,7 @@ class Queries(unittest.TestCase):
         os.kill(process, signal.SIGSTOP)
         try:
             self.assertEqual(outcome(self.db, TOTAL), expected)
-            self.assertTrue(any("Ran Locally" in node for node in explain(self.db, TOTAL, analyze=True)))
+            self.assertRegex(str(explain(self.db, TOTAL, analyze=True)), "Ran Locally.*the leader of group g2")
         finally:
             os.kill(process, signal.SIGKILL)
         wait_for("the new worker", lambda: self.sent(TOTAL) > 0 and self.metric("fallbacks_total")[1] > 0)

@@ -21,7 +21,7 @@ pub(crate) async fn set(network: &Network, node: &dyn Node, partition: u16, grou
 /// The group with this name, if it can keep a partition.
 pub(super) fn target(map: &ClusterMap, name: &str) -> Result<GroupId, String> {
     match map.groups.iter().find(|group| group.name == name) {
-        Some(group) if group.is_draining => Err(format!("group '{name}' cannot be drained and have pinned partitions")),
+        Some(group) if group.is_draining => Err(format!("group '{name}' cannot have a pinned partition while it is drained")),
         Some(group) if group.state != GroupState::Serving => Err(format!("group '{name}' has not finished joining")),
         found => found.map(|group| group.id).ok_or_else(|| format!("there is no group '{name}'")),
     }

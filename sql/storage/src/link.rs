@@ -94,7 +94,10 @@ impl Link {
                     let message = "lost the connection to the leader; the transaction may or may not have committed";
                     return Err(Error::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, message));
                 }
-                Err(error) => format!("cannot reach a leader ({error})"),
+                Err(error) => match self.slot.get() {
+                    Some(slot) => format!("cannot reach the leader of the group with slot {slot} ({error})"),
+                    None => format!("cannot reach a leader ({error})"),
+                },
             };
             self.disconnect();
             if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_WINDOW {

@@ -1,6 +1,6 @@
 //! Finds the SQL process beside a store's leader, and connects to its query worker.
 //!
-//! The caller sends a line with the worker's token and its own version. Only the worker's engine can tell it that token.
+//! The caller sends a line with the worker's token and its own version. Only the worker's engine reveals that token.
 
 use crate::link::Connection;
 use crate::{Config, Database, Place, Storage, lock};

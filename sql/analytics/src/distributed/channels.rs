@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use datafusion_common::Result;
+use datafusion_common::{DataFusionError, Result};
 use datafusion_distributed::grpc::{BoxCloneSyncChannel, create_worker_client};
 use datafusion_distributed::{
     ChannelResolver, CoordinatorToWorkerMsg, ExecuteTaskRequest, GetWorkerInfoRequest, GetWorkerInfoResponse, SetPlanRequest,
@@ -16,12 +16,12 @@ use datafusion_physical_plan::metrics::{ExecutionPlanMetricsSet, MetricsSet};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use hyper_util::rt::TokioIo;
-use sql_storage::Storage;
+use sql_storage::{Storage, Worker};
 use tonic::codegen::http::HeaderMap;
 use tonic::transport::{Channel, Endpoint};
 use url::Url;
 
-use super::VERSION;
+use super::{VERSION, blame};
 use crate::lock;
 
 /// What one stream may send ahead of its reader. The connection has no such limit, or a slow query would stop the others.
@@ -45,6 +45,10 @@ pub(super) struct Resolver {
     pub(super) reports: Reports,
 }
 
+pub(super) fn url_of(worker: &Worker) -> String {
+    format!("worker:{}?{}", worker.address, worker.group)
+}
+
 /// It connects on first use, and again after a failure.
 fn channel(storage: Storage, address: String) -> Channel {
     let connector = tower::service_fn(move |_| {
@@ -66,15 +70,27 @@ impl ChannelResolver for Resolver {
         channels.retain(|_, (_, used)| now - *used < IDLE_TIMEOUT);
         let (channel, used) = channels.entry(url.path().into()).or_insert_with_key(|to| (channel(self.storage.clone(), to.clone()), now));
         *used = now;
-        Ok(Box::new(Reporting(create_worker_client(BoxCloneSyncChannel::new(channel.clone())), self.reports.clone())))
+        let inner = create_worker_client(BoxCloneSyncChannel::new(channel.clone()));
+        Ok(Box::new(Client { inner, group: url.query().unwrap_or_default().into(), reports: self.reports.clone() }))
     }
 }
 
 /// Keeps the metrics that arrive. The library's own collection waits forever for those of a task that never ran.
-struct Reporting(Box<dyn WorkerChannel>, Reports);
+struct Client {
+    inner: Box<dyn WorkerChannel>,
+    group: Arc<str>,
+    reports: Reports,
+}
+
+impl Client {
+    fn blame(&self) -> impl Fn(DataFusionError) -> DataFusionError + use<> {
+        let group = self.group.clone();
+        move |error| blame(&group, error)
+    }
+}
 
 #[async_trait]
-impl WorkerChannel for Reporting {
+impl WorkerChannel for Client {
     async fn coordinator_channel(
         &mut self,
         headers: HeaderMap,
@@ -83,13 +99,14 @@ impl WorkerChannel for Reporting {
         metrics: ExecutionPlanMetricsSet,
         context: &Arc<TaskContext>,
     ) -> Result<BoxStream<'static, Result<WorkerToCoordinatorMsg>>> {
-        let reports = self.1.clone();
+        let reports = self.reports.clone();
         let keep = move |message: &WorkerToCoordinatorMsg| {
             if let WorkerToCoordinatorMsg::TaskMetrics(metrics) = message {
                 lock(&reports).extend_from_slice(&metrics.pre_order_plan_metrics);
             }
         };
-        Ok(self.0.coordinator_channel(headers, request, messages, metrics, context).await?.inspect_ok(keep).boxed())
+        let replies = self.inner.coordinator_channel(headers, request, messages, metrics, context).await.map_err(self.blame())?;
+        Ok(replies.inspect_ok(keep).map_err(self.blame()).boxed())
     }
 
     async fn execute_task(
@@ -99,10 +116,11 @@ impl WorkerChannel for Reporting {
         metrics: ExecutionPlanMetricsSet,
         context: &Arc<TaskContext>,
     ) -> Result<Vec<BoxStream<'static, Result<arrow::array::RecordBatch>>>> {
-        self.0.execute_task(headers, request, metrics, context).await
+        let streams = self.inner.execute_task(headers, request, metrics, context).await.map_err(self.blame())?;
+        Ok(streams.into_iter().map(|rows| rows.map_err(self.blame()).boxed()).collect())
     }
 
     async fn get_worker_info(&mut self, request: GetWorkerInfoRequest) -> Result<GetWorkerInfoResponse> {
-        self.0.get_worker_info(request).await
+        self.inner.get_worker_info(request).await
     }
 }

@@ -89,6 +89,6 @@ fn run(execution: Arc<Execution>, plan: Tree, boundary: Node, width: usize) -> B
 
 fn route(event: RouteTasksEvent) -> Option<datafusion_common::Result<RouteTasksEventResponse>> {
     let fragment = [event.plan].into_iter().chain(event.plan.children()).find_map(|node| node.downcast_ref::<Fragment>())?;
-    let urls = fragment.header.workers.iter().map(|(_, address)| Url::parse(&format!("worker:{address}")));
+    let urls = fragment.header.workers.iter().map(|(_, url)| Url::parse(url));
     Some(urls.collect::<Result<_, _>>().map(RouteTasksEventResponse::new).map_err(|error| internal_datafusion_err!("{error}")))
 }

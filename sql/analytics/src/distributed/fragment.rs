@@ -25,7 +25,7 @@ pub(super) type Node = Arc<dyn ExecutionPlan>;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) statement: Delegation,
-    /// The number and address of each task's worker.
+    /// The number and URL of each task's worker.
     pub(super) workers: Vec<(usize, String)>,
     /// The Arrow types of the result.
     pub(super) types: Vec<String>,

@@ -48,14 +48,26 @@ fn encode_error(Failure(error): Failure) -> DataFusionError {
     DataFusionError::Execution(serde_json::json!([error.code, error.message, error.detail, error.hint]).to_string())
 }
 
+/// `None` for an error of the library or its transport.
+fn sql_error(error: &DataFusionError) -> Option<Failure> {
+    let DataFusionError::Execution(text) = error.find_root() else { return None };
+    let (code, message, detail, hint): (String, String, _, _) = serde_json::from_str(text).ok()?;
+    let mut error = Error::new(sqlstate::lookup(&code)?, message);
+    (error.detail, error.hint) = (detail, hint);
+    Some(error.into())
+}
+
 fn decode_error(error: DataFusionError) -> Failure {
-    if let DataFusionError::Execution(text) = error.find_root()
-        && let Ok((code, message, detail, hint)) = serde_json::from_str::<(String, String, _, _)>(text)
-        && let Some(code) = sqlstate::lookup(&code)
-    {
-        let mut error = Error::new(code, message);
-        (error.detail, error.hint) = (detail, hint);
-        return error.into();
-    }
-    unavailable(error.find_root().message().lines().next().unwrap_or_default())
+    sql_error(&error).unwrap_or_else(|| unavailable(error.find_root().message()))
+}
+
+/// Names the group in an error of the transport, whose own text is meant for developers.
+fn blame(group: &str, error: DataFusionError) -> DataFusionError {
+    encode_error(sql_error(&error).unwrap_or_else(|| match error.find_root() {
+        DataFusionError::ResourcesExhausted(_) => unavailable(format_args!("group {group} has no memory for the rows in transit")),
+        _ => {
+            tracing::debug!(%error, group, "a query worker failed");
+            unavailable(format_args!("the leader of group {group} has changed, or its SQL process is down or of another release"))
+        }
+    }))
 }

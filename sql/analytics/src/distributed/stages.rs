@@ -12,6 +12,7 @@ use sql_storage::Worker;
 use sql_types::Type;
 use uuid::Uuid;
 
+use super::channels::url_of;
 use super::fragment::{Fragment, Header, Node};
 use crate::batch::{Column, data_type};
 use crate::codec;
@@ -100,7 +101,7 @@ impl<'a> Stages<'a> {
         let types = values.iter().map(|value| data_type(value.ty)).chain(hashed.map(|_| DataType::UInt64));
         let header = Header {
             statement: self.statement.clone(),
-            workers: senders.iter().map(|number| (*number, self.workers[*number].address.clone())).collect(),
+            workers: senders.iter().map(|number| (*number, url_of(&self.workers[*number]))).collect(),
             types: types.map(|ty| ty.to_string()).collect(),
             hashed,
             is_measured: self.is_measured,

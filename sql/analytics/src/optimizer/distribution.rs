@@ -16,6 +16,7 @@ use super::estimates::Estimates;
 use super::grouping::Floats;
 use super::join_method::ROW_BYTES;
 use super::{Optimizer, operator, streaming};
+use crate::batch::Column;
 use crate::error::Result;
 use crate::operator::{Aggregate, Exchange, Join, JoinMethod, Kind, Operator, Sort, TableRead, Tree, operands};
 use crate::run::Execution;
@@ -68,7 +69,7 @@ impl Locations {
     }
 }
 
-/// Says that each row is on the worker to which a scheme assigns its key.
+/// Each row is on the worker to which a scheme assigns its key.
 #[derive(Clone)]
 struct Partitioning {
     scheme: Arc<Scheme>,
@@ -120,6 +121,11 @@ fn is_constant(plan: &Operator) -> bool {
 }
 
 impl Spread {
+    fn on(worker: usize, plan: &Tree) -> Self {
+        let plan = operator(Kind::OnWorker(worker), vec![plan.clone()], plan.estimate);
+        Self { plan, workers: [worker].into(), partitioning: None, remote_rows: 0.0, exchanges: 0 }
+    }
+
     /// `plan` over these inputs, on the workers of all of them.
     fn combining(plan: &Operator, inputs: &[&Self], partitioning: Option<Partitioning>) -> Self {
         Self {
@@ -181,7 +187,7 @@ impl Distributor<'_> {
         let is_portable = plan.is_portable();
         let spread = is_portable.then(|| self.spread(plan, &spreads)).flatten().filter(|own| own.exchanges <= EXCHANGES_MAX);
         let pushed = match (&spread, &spreads[..]) {
-            (Some(whole), _) => self.collect(whole),
+            (Some(whole), _) if !ends_with_union(plan) => self.collect(whole),
             (None, [Some(input)]) if is_portable => self.in_two_steps(plan, input),
             _ => None,
         };
@@ -204,12 +210,7 @@ impl Distributor<'_> {
                 let extend = |own: &Partitioning| own.through(columns.iter().map(|(id, value)| (*id, value))).combine(own, |a, b| a | b);
                 Some(Spread::combining(plan, &[input], input.partitioning.as_ref().and_then(extend)))
             }
-            (Kind::Append(columns, sides), _) => {
-                let inputs: Vec<_> = inputs.iter().copied().collect::<Option<_>>()?;
-                let each = (inputs.iter().zip(sides))
-                    .map(|(input, side)| Some(input.partitioning.as_ref()?.through(columns.iter().map(|(id, _)| *id).zip(side))));
-                Some(Spread::combining(plan, &inputs, each.reduce(|all, own| all?.combine(&own?, |a, b| a & b))?))
-            }
+            (Kind::Append(columns, sides), _) => append(plan, columns, sides, inputs),
             (Kind::Aggregate(aggregate), [Some(input)]) => self.aggregate(plan, aggregate, input),
             (Kind::Join(join), _) => self.join(plan, join, inputs),
             _ => None,
@@ -231,8 +232,7 @@ impl Distributor<'_> {
             Some(Partitioning { scheme: scheme.clone(), key: key.collect() })
         });
         let remote_rows = if self.locations.workers[worker].is_local { 0.0 } else { rows.max(1.0) };
-        let plan = operator(Kind::OnWorker(worker), vec![plan.clone()], plan.estimate);
-        Some(Spread { plan, workers: [worker].into(), partitioning, remote_rows, exchanges: 0 })
+        Some(Spread { partitioning, remote_rows, ..Spread::on(worker, plan) })
     }
 
     fn aggregate(&self, plan: &Operator, aggregate: &Aggregate, input: &Spread) -> Option<Spread> {
@@ -272,7 +272,9 @@ impl Distributor<'_> {
             },
             Kind::Distinct(_) => input.below(plan),
             Kind::Sort(Sort { fetch: Some(rows), .. }) => input.below(plan).limited(*rows),
-            Kind::Limit(Some(limit), offset) => input.limited(count(limit)? + offset.as_ref().map_or(Some(0), count)?),
+            Kind::Limit(Some(limit), offset) if !ends_with_union(&plan.inputs[0]) => {
+                input.limited(count(limit)? + offset.as_ref().map_or(Some(0), count)?)
+            }
             _ => return None,
         };
         Some(with_inputs(plan, vec![self.collect(&reduced)?]))
@@ -312,6 +314,26 @@ impl Distributor<'_> {
             Some(_) => inputs[side].clone(),
         });
         Some(Spread::combining(plan, &sent.each_ref(), copied.and_then(|side| inputs[1 - side].partitioning.clone())))
+    }
+}
+
+/// One of the workers also computes any constant inputs, such as the empty grouping set's row.
+fn append(plan: &Operator, columns: &[Column], sides: &[Vec<Expr>], inputs: &[Option<&Spread>]) -> Option<Spread> {
+    let worker = *inputs.iter().flatten().next()?.workers.first()?;
+    let spreads =
+        inputs.iter().zip(&plan.inputs).map(|(spread, own)| spread.cloned().or_else(|| is_constant(own).then(|| Spread::on(worker, own))));
+    let inputs: Vec<_> = spreads.collect::<Option<_>>()?;
+    let ids = || columns.iter().map(|(id, _)| *id);
+    let each = inputs.iter().zip(sides).map(|(input, side)| Some(input.partitioning.as_ref()?.through(ids().zip(side))));
+    Some(Spread::combining(plan, &Vec::from_iter(&inputs), each.reduce(|all, own| all?.combine(&own?, |a, b| a & b))?))
+}
+
+/// Applications expect the branches of a `UNION ALL` in order, such as a header row first.
+fn ends_with_union(plan: &Operator) -> bool {
+    match plan.kind {
+        Kind::Filter(_) | Kind::Map(_) => ends_with_union(&plan.inputs[0]),
+        Kind::Append(..) => plan.inputs.iter().any(|input| !matches!(input.kind, Kind::Scan(_))),
+        _ => false,
     }
 }
 

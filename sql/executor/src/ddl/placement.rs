@@ -81,7 +81,9 @@ impl Editor {
         let origin = crate::lock(&session.activity).client.unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         let stored = catalog.family(oid).into_iter().filter(|member| !catalog.objects().is_partitioned(*member));
         for place in BTreeSet::from_iter(stored.map(|member| catalog.place_of(member))) {
-            session.instance.storage.pin((&session.user.name, origin), session.database.store.partition(place), group).await?;
+            let partition = session.database.store.partition(place);
+            session.instance.storage.pin((&session.user.name, origin), partition, group).await?;
+            self.notice(format!("partition {partition} of the cluster is pinned to {}", group.unwrap_or("no group")));
         }
         Ok(())
     }

@@ -50,7 +50,9 @@ pub(super) fn check_storage(parameters: &[DefElem], method: &str, tablespace: &s
             return Err(Error::unsupported(format!("the storage parameter {name}")));
         }
     }
-    reject(&[(!matches!(method, "" | "heap"), "a table access method"), (!matches!(tablespace, "" | "pg_default"), "TABLESPACE")])
+    reject(&[(!matches!(method, "" | "heap"), "a table access method")])?;
+    let hint = "ALTER TABLE ... SET TABLESPACE pins an existing table to a group.";
+    reject(&[(!matches!(tablespace, "" | "pg_default"), "TABLESPACE")]).map_err(|error| error.with_hint(hint))
 }
 
 pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem>) -> Result<Vec<SequenceOption>> {
