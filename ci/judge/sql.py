@@ -23,6 +23,8 @@ from .server import Server
 POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")
 # If it is set, the differential suites give their tables this many partitions.
 PARTITIONS = int(os.environ.get("SQL_PARTITIONS", "0"))
+# If it is set, our queries run in stages even on one server.
+IS_DISTRIBUTED = "SQL_DISTRIBUTED" in os.environ
 Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
 
@@ -78,6 +80,8 @@ class Endpoint:
 
     def connect(self, **options: Any) -> Connection:
         options.setdefault("autocommit", True)
+        if IS_DISTRIBUTED and not isinstance(self, Postgres):
+            options["options"] = options.get("options", "") + " -c debug_distribute_plans=on"
         return psycopg.connect(self.dsn(), **options)
 
     def wait_ready(self, dbname: str = "postgres") -> Connection:

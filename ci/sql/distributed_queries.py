@@ -113,7 +113,8 @@ class Queries(unittest.TestCase):
 
     def test_estimates_combine_the_partitions(self) -> None:
         self.db.execute("set enable_cardinality_feedback = off")
-        self.assertEqual([explain(self.db, f"select distinct {name} from customer")[0]["Plan Rows"] for name in ("nation", "code")], [6, 50])
+        plans = [explain(self.db, f"select distinct {name} from customer") for name in ("nation", "code")]
+        self.assertEqual([plan[0]["Plan Rows"] for plan in plans], [6, 50])
 
     @unittest.skipIf("--quick" in sys.argv, "ci/full runs it")
     def test_a_node_at_its_task_limit_fails_no_query(self) -> None:
