@@ -1,13 +1,15 @@
-"""Measures distributed SQL: one partition against no partitions, commits in two groups against PostgreSQL, and a deadlock.
+"""Measures distributed SQL: transactions in one partition and in two groups, a deadlock, queries, and the inputs of the capacity model.
 
-    COREWHEEL=PATH COREWHEEL_SQL=PATH python3 ci/perf/distributed_sql.py [--seconds 5] [--rounds 3]
+    COREWHEEL=PATH COREWHEEL_SQL=PATH python3 ci/perf/distributed_sql.py [--seconds 5] [--rounds 3] [--only NAME]
 
 All servers sync their commits. Each group is one node.
 """
 
 import argparse
 import os
+import re
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -17,9 +19,10 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from judge import resp
 from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, Postgres, SqlServer, outcome, partitioned
-from judge.tpcc import throughput
+from judge.tpcc import Workload, throughput
 
 SCHEMA = """CREATE TABLE account (id int PRIMARY KEY, balance int); CREATE TABLE history (id int, amount int);
     INSERT INTO account SELECT generate_series(1, 100000), 0"""
@@ -94,13 +97,54 @@ def two_groups(options: argparse.Namespace) -> None:
         print(f"deadlock across groups: {time.monotonic() - started:.2f} s")
 
 
+def queries(options: argparse.Namespace) -> None:
+    cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1)
+    second = cluster.create_group("g1")
+    endpoint, _ = (Endpoint.enable(group.nodes[0]) for group in (cluster.first, second))
+    with cluster, endpoint.wait_ready() as db, endpoint.connect(options="-c enable_distributed_queries=off") as alone:
+        cluster.start_group("g1", second)
+        db.execute(partitioned("CREATE TABLE t (id int PRIMARY KEY, kind int, amount numeric)", 4))
+        db.execute("ALTER TABLE t_1 SET TABLESPACE g1; ALTER TABLE t_3 SET TABLESPACE g1")
+        cluster.wait_moved()
+        sql = "SELECT kind, count(*), sum(amount) FROM t GROUP BY kind"
+        for first, last in ((1, 100_000), (100_001, 1_000_000)):
+            db.execute(f"INSERT INTO t SELECT g, g % 10, g FROM generate_series({first}, {last}) g")
+            print(f"{last:,} rows:", *re.findall(r"Bytes Sent: \d+", str(outcome(db, f"EXPLAIN ANALYZE {sql}"))))
+        for cache in ("on", "off"):
+            for session in (db, alone):
+                session.execute(f"SET enable_columnar_cache = {cache}; {sql}")
+            compare(
+                f"aggregate in two groups / on one node, cache {cache}",
+                options.rounds,
+                lambda: rate(options.seconds, lambda _: [[(db, sql)]]),
+                lambda: rate(options.seconds, lambda _: [[(alone, sql)]]),
+            )
+
+
+def capacity(_: argparse.Namespace) -> None:
+    for stores in (2, 16):
+        with SqlServer("--cores", "0") as server, server.engine.client() as engine:
+            workload = Workload(warehouses=16, customers=60, items=1000, partitions=stores)
+            workload.load(server)
+            engine.call("CONFIG", "RESETSTAT")
+            workload.run(server, "-c16", "-t200", "--random-seed=1", "--max-tries=9")
+            calls = re.findall(r"cmdstat_sql\S*?:calls=(\d+)", str(engine.call("INFO", "commandstats")))
+            print(f"{stores} stores: {sum(map(int, calls)) / 3200:.1f} requests per TPC-C transaction")
+            request = f"SQL.CLOCK 5 0 0 0 0 {1 << 40} NEXT".split()
+            assert not isinstance(engine.call(*request), resp.Error)
+            load = [*f"taskset -c 1 redis-benchmark -p {server.engine.port} --csv -n 1000000 -c 16 -P 16".split(), *request]
+            print("timestamps per second:", subprocess.check_output(load, text=True).splitlines()[-1].split(",")[1])
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=5)
     parser.add_argument("--rounds", type=int, default=3)
+    parts = {part.__name__: part for part in (one_partition, two_groups, queries, capacity)}
+    parser.add_argument("--only", action="append", choices=parts)
     options = parser.parse_args()
-    one_partition(options)
-    two_groups(options)
+    for name in options.only or parts:
+        parts[name](options)
 
 
 if __name__ == "__main__":

@@ -94,7 +94,6 @@ fn requests(groups: usize) -> f64 {
 fn requests_per_transaction_do_not_grow_with_the_cluster() {
     let (sizes, smallest) = (std::env::var("COREWHEEL_SIM_GROUPS").unwrap_or("4".into()), requests(2));
     for groups in sizes.split(',').map(|groups| groups.parse().unwrap()) {
-        // Every process renews a lease in every store, which adds up in a larger cluster.
-        assert!(requests(groups) < smallest * (1.0 + 0.1 * groups.div_ceil(16) as f64), "{groups} groups");
+        assert!(requests(groups) < smallest * 1.1, "{groups} groups");
     }
 }
