@@ -299,7 +299,9 @@ class Continuous(unittest.TestCase):
             self.assertEqual((reads(self.ours, query), rows(self.ours, query)), (False, rows(self.reference, query)))
         catch_up(self.ours)
         self.assertEqual((reads(self.ours, query), rows(self.ours, query)), (True, rows(self.reference, query)))
-        self.assertEqual((reads(old, query), rows(old, query)), (True, stale))
+        # A store of a distributed database also lists the changes after a snapshot, so the view is not known to be current.
+        is_matched = outcome(old, "show corewheel.spread_tables") == [("off",)]
+        self.assertEqual((reads(old, query), rows(old, query)), (is_matched, stale))
 
     def test_restart(self) -> None:
         self.create_views()
