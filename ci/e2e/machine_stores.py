@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import subprocess
 import sys
 import tempfile
@@ -154,6 +155,17 @@ class OneServer(unittest.TestCase):
         for line in ["SM.CREATE switch", "SM.APPLY i0 FLIP", DEFINE.replace(" 1 ", " 2 ")]:
             self.fails(line, "OOM")
         self.assertEqual(other("SM.APPLY i0 FLIP")["to_state"], "on")
+
+    def test_random_options_get_a_reply_and_change_nothing(self) -> None:
+        rng = random.Random(1)
+        arguments = [*b"FROM LIMIT SKIP AFTER STORE NOCTX MACHINE switch 0 3 -1 1-2-3-4 1-2 \xff".split(), b"", 2**64 - 1, 2**64]
+        with self.server.client(timeout=TIMEOUT_S) as client:
+            for _ in range(500):
+                command: list[object] = [rng.choice(["SM.LIST", "SM.LOG", "SM.WATCH", "SM.COUNTS", "SM.MACHINES", "SM.STATUS"])]
+                command += rng.choices(arguments, k=rng.choice([1, 2, 2, 2, 4]))
+                reply = client.call(*command)
+                self.assertTrue(not reply.startswith("TRYAGAIN") if isinstance(reply, resp.Error) else json.loads(reply), command)
+        self.assertEqual(self.call("SM.COUNTS switch")["total"], len(IDS))
 
     def test_an_interrupted_claim_is_completed(self) -> None:
         self.call = self.connect("SELECT 3", "SM.CONFIG STORES 3 STORE root")
