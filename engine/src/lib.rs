@@ -23,7 +23,6 @@ pub mod runtime;
 pub mod scripting;
 pub mod shared_state;
 mod shares;
-mod spill;
 pub mod system;
 pub mod txn;
 mod watches;

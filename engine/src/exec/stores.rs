@@ -2,9 +2,9 @@
 
 use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
-use crate::spill::delays_maintenance;
 use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
+use persistence::spill::policy::delays_maintenance;
 use shards::Db;
 use shards::stores::Stores;
 

@@ -20,7 +20,6 @@ const FEATURES: &[(&str, &[&str])] = &[
     ("pubsub", &["net"]),
     ("replica_set", &[]),
     ("scripting", &[]),
-    ("spill", &[]),
     ("system", &[]),
 ];
 

@@ -9,6 +9,7 @@ mod compaction;
 mod driver;
 mod linker;
 mod log;
+pub mod policy;
 mod reads;
 mod retained;
 mod segment;

@@ -6,9 +6,9 @@ use crate::mesh::channels::{Channel, Mesh};
 use crate::mesh::message::MeshMessage;
 use crate::runtime::event_loop::Timers;
 use crate::runtime::fatal::FatalError;
-use crate::spill::{Context, Spiller};
 use crate::txn::shard_transfer::ShardTransfer;
 use netio::{Kernel, Now};
+use persistence::spill::policy::{Context, Spiller};
 use persistence::wal::Wal;
 
 /// The parts of a core that its spiller works with.

@@ -1,16 +1,16 @@
-//! Decides when each core moves data to its [spill log](persistence::spill), so that the server stays within `maxmemory`.
+//! Decides when each core moves data to its [spill log](crate::spill), so that the server stays within `maxmemory`.
 //!
 //! Spilling starts a little below the limit, between requests. At the limit, work that adds data waits for it. Only when no core can
 //! spill do eviction and `OOM` apply. Followers and replicas, which never evict, spill by the same rules.
 
+use crate::data_dir::DataDir;
+use crate::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats, snapshot_only_bytes};
+use crate::task::Outcome;
 use base::fault_injection::{SpillBug, spill_bug};
 use base::slot_map::CoreId;
 use config::settings::Settings;
 use config::settings::extended::{DISK_LIMIT, DISK_SPILL_ALL};
 use netio::{Kernel, MonotonicNs, Now};
-use persistence::data_dir::DataDir;
-use persistence::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats, snapshot_only_bytes};
-use persistence::task::Outcome;
 use shards::Shard;
 use shards::cold::{SpillOptions, SpillPlan, SpillStep};
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,7 +33,7 @@ const EXHAUSTED_POLL_NS: u64 = 10_000_000;
 
 /// What all cores share. Empty without `disk-limit`.
 #[derive(Default)]
-pub(crate) struct SharedSpill(OnceLock<Arc<Shared>>);
+pub struct SharedSpill(OnceLock<Arc<Shared>>);
 
 struct Shared {
     space: Arc<SpillSpace>,
@@ -54,19 +54,19 @@ struct Account {
 
 /// The server's figures for `INFO` and the metrics.
 #[derive(Default)]
-pub(crate) struct SpillReport {
-    pub(crate) logs: SpillStats,
-    pub(crate) limit_bytes: u64,
-    pub(crate) live_bytes_max: u64,
+pub struct SpillReport {
+    pub logs: SpillStats,
+    pub limit_bytes: u64,
+    pub live_bytes_max: u64,
     /// The size of the segments that only snapshots keep.
-    pub(crate) snapshot_bytes: u64,
-    pub(crate) promotions: u64,
+    pub snapshot_bytes: u64,
+    pub promotions: u64,
     /// How often a core has made writes wait for spilling.
-    pub(crate) write_stalls: u64,
+    pub write_stalls: u64,
 }
 
 /// One core's part.
-pub(crate) struct Spiller {
+pub struct Spiller {
     core: usize,
     shared: Arc<Shared>,
     driver: SpillDriver,
@@ -89,31 +89,31 @@ pub(crate) struct Spiller {
 }
 
 /// What the event loop lends to [`Spiller::poll`].
-pub(crate) struct Context<'a, K> {
-    pub(crate) kernel: &'a mut K,
+pub struct Context<'a, K> {
+    pub kernel: &'a mut K,
     /// `None` while it is transferred.
-    pub(crate) shard: Option<&'a mut Shard>,
-    pub(crate) limit_bytes: usize,
+    pub shard: Option<&'a mut Shard>,
+    pub limit_bytes: usize,
     /// This core's memory outside the shard.
-    pub(crate) overhead_bytes: usize,
+    pub overhead_bytes: usize,
     /// The part of it that the WAL has yet to write.
-    pub(crate) wal_backlog_bytes: usize,
+    pub wal_backlog_bytes: usize,
     /// Whether any work holds or awaits a key lock.
-    pub(crate) has_waiters: bool,
-    pub(crate) now: Now,
+    pub has_waiters: bool,
+    pub now: Now,
 }
 
 /// What the event loop must do after [`Spiller::poll`].
 #[derive(Default)]
-pub(crate) struct Actions {
-    pub(crate) retries_waiters: bool,
-    pub(crate) wakes_other_cores: bool,
+pub struct Actions {
+    pub retries_waiters: bool,
+    pub wakes_other_cores: bool,
     /// [`Context::overhead_bytes`] must be up to date for the next poll.
-    pub(crate) measures_overhead: bool,
+    pub measures_overhead: bool,
 }
 
 /// Whether background writes must wait. It changes only between iterations, so that waiting requests cannot starve them.
-pub(crate) fn delays_maintenance(spiller: Option<&Spiller>) -> bool {
+pub fn delays_maintenance(spiller: Option<&Spiller>) -> bool {
     spiller.is_some_and(|spiller| spiller.was_behind)
 }
 
@@ -129,21 +129,21 @@ impl Shared {
 }
 
 impl SharedSpill {
-    pub(crate) fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         self.0.get().is_some()
     }
 
     /// Whether any core can spill.
-    pub(crate) fn has_relief(&self) -> bool {
+    pub fn has_relief(&self) -> bool {
         self.0.get().is_some_and(|shared| shared.has_relief())
     }
 
     /// Adds cold data and its limit to the memory in use and `maxmemory`.
-    pub(crate) fn add_to(&self, (used_bytes, bytes_max): (u64, u64)) -> (u64, u64) {
+    pub fn add_to(&self, (used_bytes, bytes_max): (u64, u64)) -> (u64, u64) {
         self.report().map_or((used_bytes, bytes_max), |report| (used_bytes + report.logs.live_bytes, bytes_max + report.live_bytes_max))
     }
 
-    pub(crate) fn report(&self) -> Option<SpillReport> {
+    pub fn report(&self) -> Option<SpillReport> {
         let shared = self.0.get()?;
         let mut report =
             SpillReport { limit_bytes: shared.space.limit_bytes, live_bytes_max: shared.space.live_bytes_max(), ..SpillReport::default() };
@@ -159,13 +159,7 @@ impl SharedSpill {
 
 impl Spiller {
     /// Gives `shard` a spill log, if the settings ask for one.
-    pub(crate) fn attach(
-        core: CoreId,
-        core_count: u16,
-        settings: &Settings,
-        shared: &SharedSpill,
-        shard: &mut Shard,
-    ) -> Option<Box<Spiller>> {
+    pub fn attach(core: CoreId, core_count: u16, settings: &Settings, shared: &SharedSpill, shard: &mut Shard) -> Option<Box<Spiller>> {
         let (limit_bytes, spills_all) = (DISK_LIMIT.get(settings), DISK_SPILL_ALL.text(settings) == "yes");
         let folder = DataDir::new(settings.dir.as_ref().filter(|_| limit_bytes > 0)?).spill();
         let budget_bytes = settings.memory_bytes_max / READ_BUDGET_DIVISOR / u64::from(core_count);
@@ -201,40 +195,40 @@ impl Spiller {
         }))
     }
 
-    pub(crate) fn log(&self) -> &SpillLog {
+    pub fn log(&self) -> &SpillLog {
         self.driver.log()
     }
 
     /// Whether a quiet iteration needs [`Spiller::poll`].
     #[inline]
-    pub(crate) fn has_work(&self, shard: &Shard) -> bool {
+    pub fn has_work(&self, shard: &Shard) -> bool {
         self.driver.has_work() || shard.used_bytes() != self.planned_bytes || self.spills_all
     }
 
     /// When [`Spiller::poll`] must run at the latest, apart from the periodic tick.
-    pub(crate) fn due(&self) -> Option<MonotonicNs> {
+    pub fn due(&self) -> Option<MonotonicNs> {
         if self.driver.has_work() { Some(MonotonicNs(0)) } else { self.due }
     }
 
     /// Call when a request starts to wait for the disk.
-    pub(crate) fn note_waiter(&mut self, shard: &Shard) {
+    pub fn note_waiter(&mut self, shard: &Shard) {
         if shard.is_spill_behind() && !std::mem::replace(&mut self.has_stalled_writes, true) {
             self.account().write_stalls.fetch_add(1, Relaxed);
         }
     }
 
     /// Takes the completion of a file request. Returns whether waiting requests should be tried again.
-    pub(crate) fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
+    pub fn take_file(&mut self, kernel: &mut impl Kernel, number: u64, outcome: Outcome) -> bool {
         self.driver.take_file(kernel, number, outcome)
     }
 
     /// Call on the periodic tick.
-    pub(crate) fn tick(&mut self) {
+    pub fn tick(&mut self) {
         self.driver.tick();
     }
 
     /// Call when another core is short of memory.
-    pub(crate) fn relieve(&mut self) {
+    pub fn relieve(&mut self) {
         self.driver.review();
     }
 
@@ -242,7 +236,7 @@ impl Spiller {
     ///
     /// # Errors
     /// If a read has failed. The server must stop.
-    pub(crate) fn poll<K: Kernel>(&mut self, mut cx: Context<'_, K>) -> Result<Actions, String> {
+    pub fn poll<K: Kernel>(&mut self, mut cx: Context<'_, K>) -> Result<Actions, String> {
         let mut actions = Actions::default();
         let mut shard = cx.shard.take();
         self.due = None;
