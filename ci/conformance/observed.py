@@ -66,9 +66,10 @@ def judge(options, folder):
     prometheus, promtool = fetch()
     rules = os.path.join(ROOT, "packaging/observe/alerts.yaml")
     subprocess.run([promtool, "check", "rules", rules], check=True, capture_output=True)
-    port = free_port(3)
+    port = free_port(5)
     http, own = port + 1, port + 2
     words = [*options.server.split(), "--port", str(port), "--http-port", str(http), "--grpc-port", "off", "--cores", "0", "--dir", f"{folder}/data"]
+    words += ["--peer-listen", f"127.0.0.1:{port + 3}", *(["--sql-port", str(port + 4)] if options.sql else [])]
     running = [subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)]
     try:
         until("the server", lambda: get(f"http://127.0.0.1:{http}/readyz"))
@@ -81,7 +82,7 @@ def judge(options, folder):
             }, file)
         flags = [f"--config.file={config}", f"--storage.tsdb.path={folder}/tsdb", f"--web.listen-address=127.0.0.1:{own}"]
         running.append(subprocess.Popen([prometheus, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-        load = "set a b\nget a\nget none\nlpush a c\n" * 50
+        load = "set a b\nget a\nget none\nlpush a c\n" * 50 + "kv.put a b\nsm.machines\njob.add q a\nft._list\n"
         for _ in range(SCRAPES):
             subprocess.run(["redis-cli", "-p", str(port)], input=load, text=True, capture_output=True, check=False)
             time.sleep(1)
@@ -93,6 +94,8 @@ def judge(options, folder):
         empty = []
         count = 0
         for title, query in queries():
+            if "corewheel_sql_" in query and not options.sql:
+                continue
             count += 1
             if not json.loads(get(asked + urllib.parse.quote(query)))["data"]["result"]:
                 empty.append(f"{title}: {query}")
@@ -109,6 +112,7 @@ def judge(options, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", default="target/release/corewheel server")
+    parser.add_argument("--sql", action="store_true", help="also check the SQL panels, as `ci/full sql` does; needs corewheel-sql")
     with tempfile.TemporaryDirectory() as folder:
         judge(parser.parse_args(), folder)
 
