@@ -17,7 +17,8 @@ COPY --from=build /src/sql/target/release/corewheel-sql /usr/bin/corewheel-sql
 COPY --from=build /src/connect/target/release/corewheel-connect /usr/bin/corewheel-connect
 USER 999:999
 VOLUME /data
-EXPOSE 6379 8379
+# RESP, HTTP and gRPC; then SQL, etcd, RCP and peers, which are off until configured.
+EXPOSE 6379 8379 9379 5433 2379 7401 7379
 # Listen on all interfaces, since the container's loopback is unreachable from outside.
 # Configure with environment variables such as COREWHEEL_MAXMEMORY and COREWHEEL_REQUIREPASS_FILE.
 ENV COREWHEEL_BIND=0.0.0.0,-:: COREWHEEL_DIR=/data

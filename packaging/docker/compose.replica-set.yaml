@@ -15,6 +15,12 @@ x-node: &node
     COREWHEEL_PEER_SECRET_FILE: /run/secrets/peer-secret
     COREWHEEL_PEER_LISTEN: 0.0.0.0:7379
     COREWHEEL_PEERS: node1:7379,node2:7379,node3:7379
+    COREWHEEL_SQL_PORT: "5433"
+    COREWHEEL_ETCD_PORT: "2379"
+    COREWHEEL_GRPC_PORT: "9379"
+    COREWHEEL_RCP_PORT: "7401"
+  # Further settings, encryption keys and S3 credentials.
+  env_file: [{path: ./corewheel.env, required: false}]
   secrets: [password, peer-secret]
   # Docker's default profile blocks io_uring.
   security_opt: [seccomp=./seccomp.json]
@@ -40,13 +46,18 @@ services:
     volumes: ["data3:/data"]
   leader:
     image: haproxy:3.2-alpine
-    ports: ["127.0.0.1:6379:6379"]
+    ports:
+      - "127.0.0.1:6379:6379"
+      - "127.0.0.1:${SQL_PORT:-5433}:5433"
+      - "127.0.0.1:${ETCD_PORT:-2379}:2379"
+      - "127.0.0.1:${GRPC_PORT:-9379}:9379"
+      - "127.0.0.1:${RCP_PORT:-7401}:7401"
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
     restart: unless-stopped
 
 secrets:
-  password: {file: ./password}
-  peer-secret: {file: ./peer-secret}
+  password: {file: "${PASSWORD_FILE:-./password}"}
+  peer-secret: {file: "${PEER_SECRET_FILE:-./peer-secret}"}
 
 volumes:
   data1:
