@@ -1,0 +1,107 @@
+AWSTemplateFormatVersion: "2010-09-09"
+Description: A Corewheel replica set of three nodes in existing subnets.
+
+Parameters:
+  Image: {Type: "AWS::EC2::Image::Id", Description: An image built with cloud-init.yaml.}
+  KeyName: {Type: "AWS::EC2::KeyPair::KeyName"}
+  Vpc: {Type: "AWS::EC2::VPC::Id"}
+  # In different zones. They must reach Secrets Manager.
+  Subnet1: {Type: "AWS::EC2::Subnet::Id"}
+  Subnet2: {Type: "AWS::EC2::Subnet::Id"}
+  Subnet3: {Type: "AWS::EC2::Subnet::Id"}
+  Addresses:
+    Type: String
+    Description: A free private address in each subnet, in the same order.
+    AllowedPattern: '^(((25[0-5]|2[0-4]\d|1?\d?\d)\.){3}(25[0-5]|2[0-4]\d|1?\d?\d)(,(?!$)|$)){3}$'
+    ConstraintDescription: must be three IPv4 addresses, separated by commas
+  ClientCidr:
+    Type: String
+    Description: The network that may use the client ports and SSH.
+    AllowedPattern: '^((25[0-5]|2[0-4]\d|1?\d?\d)\.){3}(25[0-5]|2[0-4]\d|1?\d?\d)/([89]|[12]\d|3[0-2])$'
+    ConstraintDescription: must be an IPv4 network with a prefix length from 8 to 32
+  InstanceType: {Type: String, Default: r7i.large}
+  DiskGiB: {Type: Number, Default: 100, MinValue: 32, MaxValue: 2048}
+
+Resources:
+  # The disks outlive the stack, and accept only this password.
+  Password:
+    Type: AWS::SecretsManager::Secret
+    DeletionPolicy: Retain
+    UpdateReplacePolicy: Retain
+    Properties:
+      GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
+  PeerSecret:
+    Type: AWS::SecretsManager::Secret
+    Properties:
+      GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
+  Role:
+    Type: AWS::IAM::Role
+    Properties:
+      AssumeRolePolicyDocument:
+        Version: "2012-10-17"
+        Statement: [{Effect: Allow, Action: "sts:AssumeRole", Principal: {Service: ec2.amazonaws.com}}]
+      Policies:
+        - PolicyName: secrets
+          PolicyDocument:
+            Version: "2012-10-17"
+            Statement: [{Effect: Allow, Action: "secretsmanager:GetSecretValue", Resource: [!Ref Password, !Ref PeerSecret]}]
+  Profile:
+    Type: AWS::IAM::InstanceProfile
+    Properties: {Roles: [!Ref Role]}
+  Firewall:
+    Type: AWS::EC2::SecurityGroup
+    Properties:
+      GroupDescription: Corewheel nodes
+      VpcId: !Ref Vpc
+      SecurityGroupIngress:
+        - {Description: SSH, IpProtocol: tcp, FromPort: 22, ToPort: 22, CidrIp: !Ref ClientCidr}
+        - {Description: SQL, IpProtocol: tcp, FromPort: 5433, ToPort: 5433, CidrIp: !Ref ClientCidr}
+        - {Description: RESP, IpProtocol: tcp, FromPort: 6379, ToPort: 6379, CidrIp: !Ref ClientCidr}
+        - {Description: RESP per core, IpProtocol: tcp, FromPort: 6479, ToPort: 6734, CidrIp: !Ref ClientCidr}
+        - {Description: HTTP, IpProtocol: tcp, FromPort: 8379, ToPort: 8379, CidrIp: !Ref ClientCidr}
+        - {Description: gRPC, IpProtocol: tcp, FromPort: 9379, ToPort: 9379, CidrIp: !Ref ClientCidr}
+  PeerIngress:
+    Type: AWS::EC2::SecurityGroupIngress
+    Properties: {GroupId: !Ref Firewall, SourceSecurityGroupId: !Ref Firewall, IpProtocol: tcp, FromPort: 7379, ToPort: 7379}
+  Launch:
+    Type: AWS::EC2::LaunchTemplate
+    Properties:
+      LaunchTemplateData:
+        ImageId: !Ref Image
+        InstanceType: !Ref InstanceType
+        KeyName: !Ref KeyName
+        IamInstanceProfile: {Arn: !GetAtt Profile.Arn}
+        SecurityGroupIds: [!Ref Firewall]
+        MetadataOptions: {HttpTokens: required}
+        BlockDeviceMappings:
+          - DeviceName: /dev/xvda
+            Ebs: {VolumeType: gp3, VolumeSize: !Ref DiskGiB, Encrypted: true, DeleteOnTermination: false}
+        UserData:
+          Fn::Base64: !Sub |
+            #!/bin/bash
+            set -euo pipefail
+            secret() { aws secretsmanager get-secret-value --region ${AWS::Region} --secret-id "$1" --query SecretString --output text; }
+            PASSWORD=$(secret ${Password}) PEER_SECRET=$(secret ${PeerSecret}) \
+                corewheel-configure-node "$(hostname -I | cut -d ' ' -f 1)" ${Addresses}
+            systemctl enable --now --no-block corewheel
+  Node1:
+    Type: AWS::EC2::Instance
+    Properties:
+      LaunchTemplate: {LaunchTemplateId: !Ref Launch, Version: !GetAtt Launch.DefaultVersionNumber}
+      SubnetId: !Ref Subnet1
+      PrivateIpAddress: !Select [0, !Split [",", !Ref Addresses]]
+  Node2:
+    Type: AWS::EC2::Instance
+    Properties:
+      LaunchTemplate: {LaunchTemplateId: !Ref Launch, Version: !GetAtt Launch.DefaultVersionNumber}
+      SubnetId: !Ref Subnet2
+      PrivateIpAddress: !Select [1, !Split [",", !Ref Addresses]]
+  Node3:
+    Type: AWS::EC2::Instance
+    Properties:
+      LaunchTemplate: {LaunchTemplateId: !Ref Launch, Version: !GetAtt Launch.DefaultVersionNumber}
+      SubnetId: !Ref Subnet3
+      PrivateIpAddress: !Select [2, !Split [",", !Ref Addresses]]
+
+Outputs:
+  PasswordSecret: {Value: !Ref Password}
