@@ -97,7 +97,7 @@ def judge(found, program):
         assert document["spec"]["selector"]["matchLabels"].items() <= labels, document
     for policy in of_kind("NetworkPolicy"):
         assert policy["spec"]["podSelector"]["matchLabels"].items() <= labels
-        assert {port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"]} == ports
+        assert {port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"] if "endPort" not in port} == ports
     for monitor in of_kind("ServiceMonitor"):
         (seen,) = (service for service in of_kind("Service") if monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items())
         assert {end["port"] for end in monitor["spec"]["endpoints"]} <= {port["name"] for port in seen["spec"]["ports"]}

@@ -12,7 +12,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from package import chart
+from package import chart, chart_features
 
 
 def check_node(binary: str, variables: dict[str, str], proxy_config: str) -> None:
@@ -64,6 +64,6 @@ if __name__ == "__main__":
     chart.provide()
     check_chart(sys.argv[1], {"replicaSet": {"enabled": True}})
     check_chart(sys.argv[1], chart.ALL | {"replicaSet": {"enabled": True, "nodes": 5, "existingSecret": "peers"}})
-    check_chart(sys.argv[1], {"replicaSet": {"enabled": True, "groups": 2}})
+    check_chart(sys.argv[1], chart_features.VALUES | {"replicaSet": {"enabled": True, "groups": 2}})
     check_compose(sys.argv[1])
     print("replica set: the Helm chart and the Compose file are valid")

@@ -35,6 +35,7 @@ spec:
   ingress:
     - ports:
         - {port: resp}
+        - {port: 6479, endPort: 6734} # per core, for Redis Cluster clients
     # Health, metrics and the key API, which uses the same password.
     - ports:
         - {port: http}

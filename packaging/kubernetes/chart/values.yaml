@@ -8,7 +8,7 @@ image:
   pullSecrets: []
 
 auth:
-  # A Secret with the password under `key`. If empty, the chart generates a password and keeps it across upgrades.
+  # A Secret with the password under `key`. If empty, a hook generates one, which outlives the release.
   existingSecret: ""
   key: password
 
@@ -31,7 +31,26 @@ replicaSet:
       requests: {cpu: 100m, memory: 128Mi}
 
 # Server settings, named as in CONFIG GET. Example: maxmemory-policy: allkeys-lfu
+# Setting sql-port, etcd-port, grpc-port or rcp-port also adds that port to the Services, the proxy and the network policies.
 settings: {}
+
+encryption:
+  # A Secret with a key file under `key`. Enables encryption at rest.
+  existingSecret: ""
+  key: keys
+
+# Added to the server's pod, in Kubernetes' formats: for example S3 credentials, an ACL file or a backup volume.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# For cloud credentials, such as an IAM role. The server does not use the Kubernetes API.
+serviceAccount:
+  create: false
+  # Without `create`, an existing account.
+  name: ""
+  annotations: {}
 
 # With equal requests and limits in whole CPUs, the kubelet's static policy assigns exclusive cores.
 # maxmemory defaults to 80% of the memory limit.
@@ -52,6 +71,8 @@ tls:
 
 service:
   type: ClusterIP
+  # Also offers the HTTP API and the console to clients. Metrics and probes on that port need no password.
+  http: false
   annotations: {}
 
 seccomp:

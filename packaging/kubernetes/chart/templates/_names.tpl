@@ -21,3 +21,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- define "corewheel.secret" -}}
 {{- .Values.auth.existingSecret | default (include "corewheel.name" .) -}}
 {{- end -}}
+
+{{- define "corewheel.serviceAccount" -}}
+{{- (.Values.serviceAccount).name | default (ternary "" (include "corewheel.name" .) (not (.Values.serviceAccount).create)) -}}
+{{- end -}}

@@ -39,8 +39,9 @@ global
 resolvers dns
     parse-resolv-conf
     hold valid 1s
-{{- range $port := ternary (list 6379) (list 6379 6380) (empty .Values.tls.secret) }}
-listen leader-{{ $port }}
+{{- $leaderPorts := ternary (list 6379) (list 6379 6380) (empty .Values.tls.secret) }}
+{{- range $port := concat $leaderPorts (include "corewheel.apiPorts" . | fromYaml | values | sortAlpha) }}
+listen {{ ternary "leader" "any" (has $port $leaderPorts) }}-{{ $port }}
     bind :{{ $port }}
     mode tcp
     timeout connect 2s
@@ -48,8 +49,13 @@ listen leader-{{ $port }}
     timeout server 24h
     timeout check 2s
     option tcpka
+    {{- if has $port $leaderPorts }}
     option httpchk GET /leaderz
     default-server check port 8379 inter 250ms rise 1 fall 2 on-marked-down shutdown-sessions resolvers dns init-addr none
+    {{- else }}
+    option httpchk GET /readyz
+    default-server check port 8379 inter 1s rise 1 fall 2 resolvers dns init-addr none
+    {{- end }}
     {{- range $index := until (int $.Values.replicaSet.nodes) }}
     server node{{ $index }} {{ include "corewheel.name" $ }}-{{ $index }}.{{ include "corewheel.domain" $ }}:{{ $port }}
     {{- range $group := untilStep 1 (int $.Values.replicaSet.groups) 1 }}

@@ -14,6 +14,10 @@ spec:
         {{- if .Values.tls.secret }}
         - {port: resp-tls}
         {{- end }}
+        {{- range $api, $port := include "corewheel.apiPorts" . | fromYaml }}
+        - {port: {{ $api }}}
+        {{- end }}
+        - {port: 6479, endPort: 6734} # per core, for Redis Cluster clients
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}

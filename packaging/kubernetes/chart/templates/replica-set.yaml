@@ -41,6 +41,9 @@ spec:
             {{- if .Values.tls.secret }}
             - {name: resp-tls, containerPort: 6380}
             {{- end }}
+            {{- range $api, $port := include "corewheel.apiPorts" . | fromYaml }}
+            - {name: {{ $api }}, containerPort: {{ $port }}}
+            {{- end }}
           resources: {{- toYaml .Values.replicaSet.proxy.resources | nindent 12 }}
           readinessProbe:
             tcpSocket: {port: resp}
@@ -81,24 +84,15 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "corewheel.selector" . | nindent 14 }}
-    - ports: [{port: resp}, {port: resp-tls}, {port: http}]
+    - ports:
+        - {port: resp}
+        - {port: resp-tls}
+        - {port: http}
+        {{- range $api, $port := omit (include "corewheel.apiPorts" . | fromYaml) "http" }}
+        - {port: {{ $api }}}
+        {{- end }}
       from:
         - podSelector:
             matchLabels: {{- include "corewheel.proxySelector" . | nindent 14 }}
-    # The per-core ports, for Redis Cluster clients.
-    - ports: [{port: 6479, endPort: 6734}]
-      from: {{- toYaml .Values.networkPolicy.clients | nindent 8 }}
-{{- end }}
-{{- if not .Values.replicaSet.existingSecret }}
-{{- $known := (lookup "v1" "Secret" .Release.Namespace (include "corewheel.peerSecret" .)).data | default dict }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ include "corewheel.peerSecret" . }}
-  labels: {{- include "corewheel.labels" . | nindent 4 }}
-data:
-  # Generated on install and kept across upgrades.
-  peer-secret: {{ get $known "peer-secret" | default (randAlphaNum 48 | b64enc) }}
 {{- end }}
 {{- end }}

@@ -14,6 +14,9 @@ spec:
     {{- if .Values.tls.secret }}
     - {name: resp-tls, port: 6380, targetPort: resp-tls}
     {{- end }}
+    {{- range $api, $port := include "corewheel.apiPorts" . | fromYaml }}
+    - {name: {{ $api }}, port: {{ $port }}, targetPort: {{ $api }}}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -29,3 +32,6 @@ spec:
   ports:
     - {name: resp, port: 6379, targetPort: resp}
     - {name: http, port: 8379, targetPort: http}
+    {{- range $api, $port := omit (include "corewheel.apiPorts" . | fromYaml) "http" }}
+    - {name: {{ $api }}, port: {{ $port }}, targetPort: {{ $api }}}
+    {{- end }}

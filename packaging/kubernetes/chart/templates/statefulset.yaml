@@ -1,6 +1,18 @@
 {{- if and (gt (int .Values.replicaSet.groups) 1) (not .Values.replicaSet.enabled) }}
 {{- fail "replicaSet.groups requires replicaSet.enabled" }}
 {{- end }}
+{{- $volumes := list "data" "temporary" }}
+{{- range .Values.extraVolumes }}
+{{- if has .name (concat $volumes (list "password" "tls" "peers" "encryption")) }}
+{{- fail (printf "extraVolumes: the name %s is already used" .name) }}
+{{- end }}
+{{- $volumes = append $volumes .name }}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+{{- if not (has .name $volumes) }}
+{{- fail (printf "extraVolumeMounts: %s is not in extraVolumes" .name) }}
+{{- end }}
+{{- end }}
 {{- range $group := until (int .Values.replicaSet.groups) }}
 {{- with $ }}
 {{- $groupLabel := ternary (printf "\napp.kubernetes.io/component: group-%d" $group) "" .Values.replicaSet.enabled }}
@@ -37,6 +49,9 @@ spec:
       # Service links would add COREWHEEL_* variables, which the server would read as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with include "corewheel.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 60 }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -81,12 +96,24 @@ spec:
             {{- range $name, $value := .Values.settings }}
             - {name: COREWHEEL_{{ $name | upper | replace "-" "_" }}, value: {{ include "corewheel.setting" $value | quote }}}
             {{- end }}
+            {{- if (.Values.encryption).existingSecret }}
+            - {name: COREWHEEL_ENCRYPTION_KEY_FILE, value: /run/secrets/encryption/keys}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: resp, containerPort: 6379}
             {{- if .Values.tls.secret }}
             - {name: resp-tls, containerPort: 6380}
             {{- end }}
             - {name: http, containerPort: 8379}
+            {{- range $api, $port := omit (include "corewheel.apiPorts" . | fromYaml) "http" }}
+            - {name: {{ $api }}, containerPort: {{ $port }}}
+            {{- end }}
             {{- if .Values.replicaSet.enabled }}
             - {name: peer, containerPort: 7379}
             {{- end }}
@@ -112,6 +139,12 @@ spec:
             - {name: data, mountPath: /data}
             - {name: temporary, mountPath: /tmp}
             - {name: password, mountPath: /run/secrets/corewheel, readOnly: true}
+            {{- if (.Values.encryption).existingSecret }}
+            - {name: encryption, mountPath: /run/secrets/encryption, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
             {{- end }}
@@ -135,6 +168,13 @@ spec:
             secretName: {{ include "corewheel.secret" . }}
             defaultMode: 0440
             items: [{key: {{ .Values.auth.key }}, path: password}]
+        {{- with (.Values.encryption).existingSecret }}
+        - name: encryption
+          secret: {secretName: {{ quote . }}, defaultMode: 0440, items: [{key: {{ quote ($.Values.encryption.key | default "keys") }}, path: keys}]}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         {{- if .Values.tls.secret }}
         - name: tls
           secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}

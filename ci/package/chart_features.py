@@ -1,0 +1,71 @@
+"""Renders the Helm chart with every port and extension, and with values that it must reject."""
+
+import importlib
+import sys
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from package import chart
+
+PORTS = {"sql": 5433, "etcd": 2379, "grpc": 9379, "rcp": 7401}
+VALUES: dict[str, Any] = {
+    "settings": {f"{name}-port": port for name, port in PORTS.items()},
+    "service": {"http": True},
+    "serviceAccount": {"create": True, "annotations": {"a.example/role": "backups"}},
+    "extraEnv": [{"name": "AWS_REGION", "value": "eu-central-1"}],
+    "extraEnvFrom": [{"secretRef": {"name": "s3"}}],
+    "extraVolumes": [{"name": "acl", "secret": {"secretName": "acl"}}],
+    "extraVolumeMounts": [{"name": "acl", "mountPath": "/acl"}],
+}
+REJECTED: list[tuple[dict[str, Any], str, str]] = [
+    ({"settings": {"sql-port": 70000}}, "settings.sql-port", "below 65536"),
+    ({"settings": {"sql-port": 2379, "etcd-port": "2379"}}, "settings.sql-port", "already used for settings.etcd-port"),
+    ({"extraEnv": [{"name": "A", "value": 1}]}, "extraEnv/0/value", "want string"),
+    ({"extraVolumes": [{"name": "data"}]}, "extraVolumes", "already used"),
+    ({"extraVolumeMounts": VALUES["extraVolumeMounts"]}, "extraVolumeMounts", "not in extraVolumes"),
+    ({"serviceAccount": {"annotations": {"a": "b"}}}, "serviceAccount.annotations", "requires serviceAccount.create"),
+]
+
+
+def render(values: dict[str, Any]) -> Any:
+    return importlib.import_module("helm_python").Chart.load(chart.CHART).render(values=values, name="corewheel", namespace="default")
+
+
+def check_features(replicated: bool) -> None:
+    values = VALUES | {"replicaSet": {"enabled": replicated}}
+    assert render(values) == render(values)
+    found = {(document["kind"], document["metadata"]["name"]): document for document in chart.documents(render(values))}
+    for (kind, name), document in found.items():
+        if kind == "Service":
+            assert {port["targetPort"]: port["port"] for port in document["spec"]["ports"]}.items() >= (PORTS | {"http": 8379}).items()
+        elif kind in ("StatefulSet", "Deployment"):
+            ports = document["spec"]["template"]["spec"]["containers"][0]["ports"]
+            assert {port["name"]: port["containerPort"] for port in ports}.items() >= PORTS.items()
+        elif kind == "NetworkPolicy" and name != "corewheel-proxy":
+            assert {port["port"] for rule in document["spec"]["ingress"] for port in rule["ports"]} >= set(PORTS)
+        elif kind == "ConfigMap":
+            assert all(f"bind :{port}\n" in document["data"]["haproxy.cfg"] for port in PORTS.values())
+    pod = found["StatefulSet", "corewheel"]["spec"]["template"]["spec"]
+    assert ("ServiceAccount", pod["serviceAccountName"]) in found
+    for value, field in {"Env": "env", "EnvFrom": "envFrom", "Volumes": "volumes", "VolumeMounts": "volumeMounts"}.items():
+        assert VALUES[f"extra{value}"][0] in (pod | pod["containers"][0])[field]
+
+
+def check_rejections() -> None:
+    for values, field, reason in REJECTED:
+        try:
+            render(values)
+        except importlib.import_module("helm_python").HelmError as error:
+            assert field in str(error) and reason in str(error), error
+        else:
+            raise AssertionError(f"{values} was accepted")
+
+
+if __name__ == "__main__":
+    chart.provide()
+    check_features(replicated=False)
+    check_features(replicated=True)
+    check_rejections()
+    print(f"chart: every port and extension is rendered, and {len(REJECTED)} bad values are rejected")
