@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -66,6 +67,22 @@ def corewheel(*flags: str, password: str | None = None, durable: bool = True) ->
             yield server
 
 
+def certificates(source: Source) -> Path:
+    """Writes NAME.crt and NAME.key into PostgreSQL's directory: the CAs `ca` and `other`, and `server` and `app` for 127.0.0.1."""
+    folder = Path(source.sql("SHOW data_directory")[0][0])
+    leaf = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    for name, flags in [("ca", ""), ("other", ""), ("server", leaf), ("app", leaf)]:
+        command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt {flags}"
+        subprocess.run(command.split(), cwd=folder, capture_output=True, check=True)
+    shutil.chown(folder / "server.key", folder.owner())
+    return folder
+
+
+def crash(server: Server | Node) -> None:
+    server.kill()
+    server.start()
+
+
 def call(server: Server | Node, *arguments: object) -> Any:
     with server.client() as client:
         return checked(client.call(*arguments))
@@ -77,14 +94,14 @@ def checked(reply: Any) -> Any:
     return reply
 
 
-class Mirror:
+class Connector:
     """A connector process. Keyword arguments are flags, and the log spans restarts."""
 
-    def __init__(self, source: Source | str, to: Server | Node | str, *tables: str, **flags: object) -> None:
-        flags = {"name": "m", "to": to if isinstance(to, str) else f"127.0.0.1:{to.port}", "lock_ttl": 2, "checkpoint_ms": 200} | flags
-        self.command = [CONNECT, "mirror", source if isinstance(source, str) else source.dsn()]
-        self.command += [f"--table={table}" for table in tables or ["t"]]
-        self.command += [f"--{name.replace('_', '-')}={value}" for name, value in flags.items()]
+    # The log line that shows that it has started up.
+    READY: str
+
+    def __init__(self, arguments: list[str], **flags: object) -> None:
+        self.command = [CONNECT, *arguments, *(f"--{name.replace('_', '-')}={value}" for name, value in flags.items())]
         self._log = tempfile.NamedTemporaryFile()
 
     def __enter__(self) -> Self:
@@ -106,10 +123,8 @@ class Mirror:
     def log(self) -> str:
         return Path(self._log.name).read_text()
 
-    def copies(self) -> int:
-        return self.log().count("copying:")
-
-    def wait_log(self, text: str = "streaming from", count: int = 1) -> None:
+    def wait_log(self, text: str = "", count: int = 1) -> None:
+        text = text or self.READY
         wait_for(repr(text), lambda: self.log().count(text) >= count or self.process.poll() is not None, 300)
         assert self.process.poll() is None, "the connector exited"
 
@@ -120,6 +135,18 @@ class Mirror:
     def refuses(self, cause: str, status: int = 1) -> None:
         with self:
             self.wait_failure(cause, status)
+
+
+class Mirror(Connector):
+    READY = "streaming from"
+
+    def __init__(self, source: Source | str, to: Server | Node | str, *tables: str, **flags: object) -> None:
+        flags = {"name": "m", "to": to if isinstance(to, str) else f"127.0.0.1:{to.port}", "lock_ttl": 2, "checkpoint_ms": 200} | flags
+        url = source if isinstance(source, str) else source.dsn()
+        super().__init__(["mirror", url, *(f"--table={table}" for table in tables or ["t"])], **flags)
+
+    def copies(self) -> int:
+        return self.log().count("copying:")
 
     def wait_equal(self, source: Source, *servers: Server | Node, table: str = "t", prefix: str = "t:", key_columns: int = 1) -> None:
         """Waits until the keys of `servers` together are the table's rows. Its first columns must be the primary key."""

@@ -1,27 +1,14 @@
 """TLS, passwords, least privileges and tenants."""
 
 import os
-import shutil
 import signal
-import subprocess
 from pathlib import Path
 from unittest import mock
 
-from connect._harness import COREWHEEL, Mirror, Source, call, corewheel, run
+from connect._harness import COREWHEEL, Mirror, Source, call, certificates, corewheel, run
 from judge.replica_set import ReplicaSet, reserve_ports
 
 MANUAL = Path(__file__).parents[2] / "docs/connectors.md"
-
-
-def certificates(source: Source) -> Path:
-    """Writes NAME.crt and NAME.key into PostgreSQL's directory: the CAs `ca` and `other`, and `server` and `app` for 127.0.0.1."""
-    folder = Path(source.sql("SHOW data_directory")[0][0])
-    leaf = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
-    for name, flags in [("ca", ""), ("other", ""), ("server", leaf), ("app", leaf)]:
-        command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt {flags}"
-        subprocess.run(command.split(), cwd=folder, capture_output=True, check=True)
-    shutil.chown(folder / "server.key", folder.owner())
-    return folder
 
 
 def postgres_logins(source: Source) -> None:

@@ -10,9 +10,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
-from connect._harness import COREWHEEL, Mirror, Source, corewheel, run
+from connect._harness import COREWHEEL, Mirror, Source, corewheel, crash, run
 from judge.replica_set import Node, ReplicaSet
-from judge.server import Server
 from judge.sharded import ShardedCluster
 
 SEED = int(os.environ.get("SEED", 1))
@@ -50,11 +49,6 @@ def load(source: Source) -> Iterator[None]:
         finally:
             done.set()
     assert all(writer.result() for writer in writers)
-
-
-def crash(server: Server | Node) -> None:
-    server.kill()
-    server.start()
 
 
 def inject(source: Source, mirror: Mirror, crash_corewheel: Callable[[], None], pause_s_max: float = 3) -> None:

@@ -1,9 +1,12 @@
 //! Seeded fuzzing of the parsers: valid input must round-trip, truncated input must fail, and corrupt input must not panic.
 //! `COREWHEEL_FUZZ_SEED` selects other cases.
 
+use crate::corewheel::dump::Value;
 use crate::corewheel::resp::{Args, Reply};
 use crate::mirror::key;
 use crate::postgres::pgoutput::{self, Datum, Event, Lsn};
+use crate::sink::page::Page;
+use crate::sink::value;
 use crate::url::Url;
 use fastrand::Rng;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -52,6 +55,41 @@ fn urls() {
         let url = format!("a://user:{}@host", utf8_percent_encode(texts[0], NON_ALPHANUMERIC));
         assert_eq!(Url::parse(&url, &["a"], 1).unwrap().password.unwrap_or_default(), texts[0]);
         let _ = Url::parse(&texts.concat(), &["a"], 1);
+    });
+}
+
+#[test]
+fn sink_values() {
+    assert!(value::decode("list", &[b'['; 100_000]).is_err());
+    for_each_case(|rng, texts| {
+        // The index keeps the fields of a hash distinct and sorted.
+        let element = |(index, text): (u8, &&str)| [&[b'0' + index], text.as_bytes(), &[rng.u8(..150)]].concat();
+        let elements: Vec<_> = (0..).zip(texts).map(element).collect();
+        let random = f64::from_bits(rng.u64(..));
+        let score = rng.choice([f64::INFINITY, f64::NEG_INFINITY, random]).filter(|score| !score.is_nan()).unwrap_or(0.1);
+        let (kind, original) = match rng.u8(..5) {
+            0 => ("list", Value::List(elements)),
+            1 => ("set", Value::Set(elements)),
+            2 => ("hash", Value::Hash(elements.iter().cloned().zip(elements.iter().rev().cloned()).collect())),
+            3 => ("zset", Value::SortedSet(elements.into_iter().map(|member| (member, score)).collect())),
+            _ => ("hash", Value::Dump(elements.concat())),
+        };
+        let bytes = value::encode(original.clone());
+        assert_eq!(value::decode(kind, &bytes), Ok(original));
+        assert!(value::decode(kind, &bytes[..rng.usize(..bytes.len())]).is_err());
+        let _ = value::decode(kind, &corrupt(rng, &bytes)).map(Value::into_payload);
+    });
+}
+
+#[test]
+fn sink_pages() {
+    for_each_case(|rng, texts| {
+        let kind = rng.choice(["list", "set", "hash", "zset"]).unwrap();
+        let head = format!("*6\r\n+cursor\r\n:9\r\n:2\r\n:1\r\n*1\r\n:255\r\n*2\r\n*1\r\n+k\r\n*5\r\n+k\r\n+{kind}\r\n:7\r\n:0\r\n");
+        let bytes = [head.into_bytes(), Args::of(&[texts[0], "1.5"]).request()].concat();
+        let page = Page::parse(&Reply::read(&mut &bytes[..]).unwrap()).unwrap();
+        assert_eq!(page.changes[&b"k"[..]].as_ref().expect("the later entry wins").kind, kind);
+        let _ = Reply::read(&mut &corrupt(rng, &bytes)[..]).map(|reply| Page::parse(&reply));
     });
 }
 

@@ -13,6 +13,7 @@ mod error;
 mod fuzz;
 mod mirror;
 mod postgres;
+mod sink;
 mod stream;
 mod tls;
 mod url;
@@ -27,12 +28,19 @@ use std::process::ExitCode;
 enum Command {
     /// Keep PostgreSQL tables in hashes or JSON documents, through logical replication.
     Mirror(mirror::Options),
+    /// Write the keys with a prefix behind to a PostgreSQL or SQLite table.
+    Sink(sink::SinkOptions),
+    /// Restore keys from a sink's table.
+    Load(sink::LoadOptions),
 }
 
 fn main() -> ExitCode {
-    let Err(error) = match Command::parse() {
-        Command::Mirror(options) => mirror::run(&options),
+    let result = match Command::parse() {
+        Command::Mirror(options) => mirror::run(&options).map(|never| match never {}),
+        Command::Sink(options) => sink::follow::run(&options),
+        Command::Load(options) => sink::load::run(&options),
     };
+    let Err(error) = result else { return ExitCode::SUCCESS };
     log!("corewheel: {error}");
     ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
 }

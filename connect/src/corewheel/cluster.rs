@@ -121,7 +121,7 @@ impl Cluster {
         Ok(epochs)
     }
 
-    fn discover(&mut self) -> Result<()> {
+    pub(crate) fn discover(&mut self) -> Result<()> {
         let mut nodes = self.config.seeds.clone();
         nodes.extend(self.known_nodes.lock().expect("no holder panics").iter().filter(|node| !self.config.seeds.contains(node)).cloned());
         // A node that is cut off has an outdated view, so start with another one each time.

@@ -15,26 +15,44 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
-#[command(next_help_heading = "Corewheel")]
+#[command(next_help_heading = "Corewheel", disable_help_flag = true)]
 pub(crate) struct ServerOptions {
     /// A node's main port: HOST:PORT, redis://user@host:port/namespace, or rediss:// for TLS
-    #[arg(long, value_name = "URL", default_value = "127.0.0.1:6379")]
-    to: String,
+    #[arg(long = "url", short = 'u', visible_aliases = ["to", "from"], value_name = "URL", default_value = "127.0.0.1:6379")]
+    server_url: String,
+    /// Hostname, instead of a URL
+    #[arg(long, short, conflicts_with = "server_url")]
+    host: Option<String>,
+    /// Port, instead of a URL
+    #[arg(long, short, conflicts_with = "server_url")]
+    port: Option<u16>,
     /// Further nodes, in case that one is down at startup
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(value_parser = |text: &str| Address::parse(text).ok_or("expected HOST:PORT"))]
     seeds: Vec<Address>,
     /// Namespace name or number [default: the URL's, or 0]
-    #[arg(long, short)]
+    #[arg(long, short, alias = "db")]
     namespace: Option<String>,
+    /// Username [default: the URL's, or default]
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Password; visible in the process list, so prefer --password-file or COREWHEEL_PASSWORD
+    #[arg(long, short = 'a', alias = "pass", conflicts_with = "password_file")]
+    password: Option<String>,
     /// File whose first line is the password [default: the URL's, or $COREWHEEL_PASSWORD]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Use TLS, as a rediss:// URL does
+    #[arg(long = "tls")]
+    use_tls: bool,
     #[command(flatten)]
     tls: TlsFiles,
     /// Name to expect in every node's certificate [default: its host]
     #[arg(long, value_name = "NAME")]
     sni: Option<String>,
+    /// Print help
+    #[arg(long, action = clap::ArgAction::Help, help_heading = None)]
+    help: Option<bool>,
 }
 
 pub(crate) struct Config {
@@ -47,13 +65,16 @@ pub(crate) struct Config {
 
 impl ServerOptions {
     pub(crate) fn resolve(&self) -> Result<Config> {
-        let url = Url::parse(&self.to, &["redis", "rediss"], 6379)?;
-        let (is_tls, password) = (url.scheme == "rediss", url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?);
+        let mut url = Url::parse(&self.server_url, &["redis", "rediss"], 6379)?;
+        url.address = Address { host: self.host.clone().unwrap_or(url.address.host), port: self.port.unwrap_or(url.address.port) };
+        (url.user, url.password) = (self.user.clone().or(url.user), self.password.clone().or(url.password));
+        let is_tls = self.use_tls || url.scheme == "rediss";
+        let password = url.find_password(self.password_file.as_deref(), "COREWHEEL_PASSWORD")?;
         if !url.parameters.is_empty() {
-            return Err(Error::Usage("the URL of --to takes no parameters".into()));
+            return Err(Error::Usage("a Corewheel URL takes no parameters".into()));
         }
         if !is_tls && (self.tls != TlsFiles::default() || self.sni.is_some()) {
-            return Err(Error::Usage("TLS options require a rediss:// URL".into()));
+            return Err(Error::Usage("TLS options require --tls or a rediss:// URL".into()));
         }
         if url.user.is_some() && password.is_none() {
             return Err(Error::Usage("a username requires a password: use --password-file or COREWHEEL_PASSWORD".into()));
@@ -119,7 +140,7 @@ impl Connection {
             "FENCED" | "NOLEASE" => Error::Fenced,
             "STALE" => Error::Stale,
             "MOVED" | "CROSSSLOT" | "READONLY" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN" | "LOADING" => Error::Transient,
-            "OOM" | "MISCONF" | "NOREPLICAS" | "BUSY" | "LIMIT" => Error::Transient,
+            "OOM" | "MISCONF" | "NOREPLICAS" | "BUSY" | "LIMIT" | "NOSINK" => Error::Transient,
             _ if text.starts_with("ERR max number of clients") => Error::Transient,
             _ => Error::Fatal,
         };

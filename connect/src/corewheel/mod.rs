@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod connection;
+pub(crate) mod dump;
 pub(crate) mod lock;
 pub(crate) mod partition;
 pub(crate) mod resp;

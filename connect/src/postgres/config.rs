@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) struct Config {
-    pub(super) address: Address,
+    pub(crate) address: Address,
     pub(super) user: String,
     pub(super) password: Option<String>,
     pub(super) database: String,

@@ -1,4 +1,4 @@
-//! One PostgreSQL connection. Values travel as text, and results are streamed, so it holds one row at a time.
+//! One PostgreSQL connection. Results are streamed, so it holds one row at a time.
 
 use super::config::Config;
 use crate::error::{Error, Result};
@@ -8,13 +8,17 @@ use fallible_iterator::FallibleIterator;
 use postgres_protocol::IsNull;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
-use postgres_protocol::message::backend::{ErrorResponseBody, Header, Message};
+use postgres_protocol::message::backend::{DataRowBody, ErrorResponseBody, Header, Message};
 use postgres_protocol::message::frontend;
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 << 10;
+/// The acknowledgements of this many statements fit into a socket buffer, so sending cannot deadlock.
+const PIPELINE_DEPTH: usize = 500;
+const TEXT_FORMAT: i16 = 0;
+const BINARY_FORMAT: i16 = 1;
 /// postgres-protocol does not parse this message.
 const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
@@ -104,31 +108,58 @@ impl Connection {
     }
 
     /// A replication connection takes no parameters. If `visit` fails, the connection is unusable.
-    pub(crate) fn for_each_row(&mut self, sql: &str, parameters: &[&str], visit: impl FnMut(&[Option<&str>]) -> Result<()>) -> Result<()> {
-        self.send(|out| {
-            if parameters.is_empty() {
-                return frontend::query(sql, out);
-            }
-            let put = |text: &&str, out: &mut BytesMut| {
-                out.extend_from_slice(text.as_bytes());
-                Ok(IsNull::No)
-            };
-            frontend::parse("", sql, [], out)?;
-            frontend::bind("", "", [], parameters, put, [], out).map_err(|_| ErrorKind::InvalidInput)?;
-            frontend::execute("", 0, out)?;
-            frontend::sync(out);
-            Ok(())
-        })?;
-        self.read_rows(visit)
+    pub(crate) fn for_each_row(
+        &mut self,
+        sql: &str,
+        parameters: &[&str],
+        mut visit: impl FnMut(&[Option<&str>]) -> Result<()>,
+    ) -> Result<()> {
+        if parameters.is_empty() {
+            self.send(|out| frontend::query(sql, out))?;
+        } else {
+            self.send_statement(sql, TEXT_FORMAT, &[parameters.iter().map(|text| Some(text.as_bytes())).collect()])?;
+        }
+        self.read_rows(|row| {
+            let text = |range| str::from_utf8(&row.buffer()[range]).map_err(|error| io::Error::new(ErrorKind::InvalidData, error));
+            visit(&row.ranges().map(|range| range.map(text).transpose()).collect::<Vec<_>>().map_err(io_error)?)
+        })
     }
 
-    fn read_rows(&mut self, mut visit: impl FnMut(&[Option<&str>]) -> Result<()>) -> Result<()> {
+    /// Runs a statement once for each list of parameters. Values are in the binary format: for `text` and `bytea`, their bytes.
+    pub(crate) fn run_binary(
+        &mut self,
+        sql: &str,
+        runs: &[Vec<Option<&[u8]>>],
+        mut visit: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+    ) -> Result<()> {
+        runs.chunks(PIPELINE_DEPTH).try_for_each(|runs| {
+            self.send_statement(sql, BINARY_FORMAT, runs)?;
+            self.read_rows(|row| {
+                visit(&row.ranges().map(|range| Ok(range.map(|range| &row.buffer()[range]))).collect::<Vec<_>>().map_err(io_error)?)
+            })
+        })
+    }
+
+    fn send_statement(&mut self, sql: &str, format: i16, runs: &[Vec<Option<&[u8]>>]) -> Result<()> {
+        let put = |value: &Option<&[u8]>, out: &mut BytesMut| {
+            out.extend_from_slice(value.unwrap_or_default());
+            Ok(if value.is_some() { IsNull::No } else { IsNull::Yes })
+        };
+        self.send(|out| {
+            frontend::parse("", sql, [], out)?;
+            for parameters in runs {
+                frontend::bind("", "", [format], parameters, put, [format], out).map_err(|_| ErrorKind::InvalidInput)?;
+                frontend::execute("", 0, out)?;
+            }
+            frontend::sync(out);
+            Ok(())
+        })
+    }
+
+    fn read_rows(&mut self, mut visit: impl FnMut(&DataRowBody) -> Result<()>) -> Result<()> {
         loop {
             match self.receive() {
-                Ok(Message::DataRow(row)) => {
-                    let text = |range| str::from_utf8(&row.buffer()[range]).map_err(|error| io::Error::new(ErrorKind::InvalidData, error));
-                    visit(&row.ranges().map(|range| range.map(text).transpose()).collect::<Vec<_>>().map_err(io_error)?)?;
-                }
+                Ok(Message::DataRow(row)) => visit(&row)?,
                 Ok(Message::ReadyForQuery(_)) => return Ok(()),
                 Ok(_) => {}
                 // The only error after which callers go on using the connection.
@@ -239,8 +270,8 @@ fn server_error(body: &ErrorResponseBody) -> Error {
     let kind = match code.get(..2) {
         // Connection failures, deadlocks, exhausted resources and shutdowns.
         Some("08" | "40" | "53" | "57") => Error::Transient,
-        // The slot is in use.
-        _ if code == "55006" => Error::Transient,
+        // The slot is in use, the server is a standby, or it ended an idle transaction.
+        _ if ["55006", "25006", "25P03"].contains(&code.as_str()) => Error::Transient,
         Some("22" | "23") => Error::InvalidValue,
         _ => Error::Fatal,
     };

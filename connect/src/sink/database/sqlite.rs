@@ -1,0 +1,84 @@
+//! A sink's connection to SQLite. A BLOB never equals a string literal, so bytes are bound as TEXT unless they are binary.
+
+use super::{Cell, Database, Dialect, Visitor};
+use crate::error::{Error, Result};
+use crate::sink::value::as_text;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
+use std::path::Path;
+
+const DIALECT: Dialect = Dialect {
+    bytes_type: "text",
+    unique_key: "key",
+    lookup_index: None,
+    has_prefix: "instr(CAST(key AS blob), CAST($1 AS blob)) = 1",
+    find_table: "SELECT '' FROM sqlite_schema WHERE lower(name) = $1",
+    begin: "BEGIN IMMEDIATE",
+    begin_exclusive: "BEGIN IMMEDIATE",
+};
+
+pub(super) fn open(path: &Path, may_create: bool) -> Result<Connection> {
+    let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
+    flags.set(OpenFlags::SQLITE_OPEN_CREATE, may_create);
+    let mut connection = Connection::open_with_flags(path, flags)?;
+    if connection.query("PRAGMA encoding", &[])? != [[b"UTF-8"]] {
+        return Err(Error::Fatal("the database's encoding must be UTF-8".into()));
+    }
+    if may_create {
+        // Readers must not block the sink, and a commit must be durable before its cursor is acknowledged.
+        connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
+    }
+    Ok(connection)
+}
+
+impl Database for Connection {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    fn identity(&mut self) -> Result<String> {
+        Ok(self.path().unwrap_or_default().into())
+    }
+
+    fn execute(&mut self, statements: &str) -> Result<()> {
+        Ok(self.execute_batch(statements)?)
+    }
+
+    fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
+        run(self, sql, runs, visit)
+    }
+
+    /// SQLite allows deleting the current row of a running query.
+    fn delete_selected(&mut self, select: &str, prefix: &[u8], filter: &dyn Fn(&[u8]) -> bool, delete: &str) -> Result<()> {
+        run(self, select, &[vec![Some(prefix)]], &mut |row| {
+            if row[0].is_some_and(filter) { run(self, delete, &[row.to_vec()], &mut |_| Ok(())) } else { Ok(()) }
+        })
+    }
+}
+
+fn run(connection: &Connection, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
+    let mut statement = connection.prepare_cached(&sql.replace('$', "?"))?;
+    let columns = statement.column_count();
+    for parameters in runs {
+        let mut rows = statement.query(params_from_iter(parameters.iter().copied().map(parameter)))?;
+        while let Some(row) = rows.next()? {
+            let cells: std::result::Result<Vec<_>, _> = (0..columns).map(|column| row.get_ref_unwrap(column).as_bytes_or_null()).collect();
+            visit(&cells.map_err(|_| Error::Fatal("SQLite returned a number; declare the columns as TEXT".into()))?)?;
+        }
+    }
+    Ok(())
+}
+
+fn parameter(cell: Cell<'_>) -> ValueRef<'_> {
+    cell.map_or(ValueRef::Null, |bytes| as_text(bytes).map_or(ValueRef::Blob(bytes), ValueRef::from))
+}
+
+impl From<rusqlite::Error> for Error {
+    fn from(error: rusqlite::Error) -> Error {
+        let kind = match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseBusy | ErrorCode::FileLockingProtocolFailed | ErrorCode::DiskFull) => Error::Transient,
+            _ => Error::Fatal,
+        };
+        kind(format!("SQLite: {error}"))
+    }
+}

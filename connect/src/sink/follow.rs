@@ -1,0 +1,158 @@
+//! `corewheel connect sink`: polls each group's leader, and commits each page together with its cursor.
+//!
+//! Passing a cursor to the server acknowledges it, so only committed cursors are passed. After any error, including a commit whose outcome
+//! is unknown, the connector reconnects and reads the stored one.
+
+use super::page::Page;
+use super::progress::Progress;
+use super::retry::retry;
+use super::table::Table;
+use super::{SinkOptions, registry};
+use crate::corewheel::cluster::Cluster;
+use crate::corewheel::partition;
+use crate::corewheel::resp::{Args, Reply};
+use crate::error::{Error, Result};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often expired rows are deleted, and missing partitions are looked for.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+/// A standby resumes when the stored cursor has not changed for this long.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) fn run(options: &SinkOptions) -> Result<()> {
+    let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
+    let is_continuous = !options.once && !options.drop;
+    for signal in [SIGTERM, SIGINT] {
+        signal_hook::flag::register_conditional_shutdown(signal, (!is_continuous).into(), Arc::new(true.into()))?;
+    }
+    let (mut was_registered, mut progress) = (false, Progress::default());
+    retry(options.endpoints.retry_limit(is_continuous), |has_progressed| {
+        let mut table = Table { database: location.open(!options.drop)?, name: &options.endpoints.table, prefix: &options.prefix };
+        cluster.attempt(|cluster| {
+            if options.drop {
+                return drop_sink(options, &mut table, cluster);
+            }
+            let name = create_sink(options, &mut table, cluster, was_registered)?;
+            if !std::mem::replace(&mut was_registered, true) {
+                log!("sink {name} writes the prefix {:?} to {}", table.prefix, table.name);
+            }
+            let cursor = registry::cursor(&mut table)?;
+            Session { table, cluster, name, cursor, once: options.once, progress: &mut progress }.follow(has_progressed)
+        })
+    })
+}
+
+/// Also recreates a sink that the server has lost. The registry's lock keeps that from undoing a concurrent `--drop`.
+fn create_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster, was_registered: bool) -> Result<String> {
+    let name = match registry::lock(table, &cluster.config.namespace, options.name.as_deref())? {
+        Some(name) => name,
+        None if was_registered => return Err(registry::dropped()),
+        None => {
+            let name = options.name.clone().map_or_else(|| registry::default_name(table), Ok)?;
+            registry::insert(table, &cluster.config.namespace, &name)?;
+            name
+        }
+    };
+    if !table.database.has_table(table.name)? {
+        table.create()?;
+        registry::reset_cursors(table)?;
+    }
+    cluster.owner(0)?.call(&Args::of(&["SINK", "CREATE", &name, table.prefix]))?;
+    table.database.execute("COMMIT")?;
+    Ok(name)
+}
+
+fn drop_sink(options: &SinkOptions, table: &mut Table<'_>, cluster: &mut Cluster) -> Result<()> {
+    let Some(name) = registry::lock(table, &cluster.config.namespace, options.name.as_deref())? else {
+        return Err(Error::Fatal(format!("{} has no sink with the prefix {:?}", table.name, table.prefix)));
+    };
+    registry::remove(table)?;
+    let leader = cluster.owner(0)?;
+    leader.send(&Args::of(&["SINK", "DROP", &name]).request())?;
+    match leader.receive_unchecked()? {
+        Reply::Error(text) if text.starts_with("NOSINK") => log!("warning: this Corewheel server has no sink {name}"),
+        reply => drop(leader.check(reply)?),
+    }
+    table.database.execute("COMMIT")?;
+    log!("dropped sink {name}; its rows stay in {}", table.name);
+    Ok(())
+}
+
+struct Session<'a> {
+    table: Table<'a>,
+    cluster: &'a mut Cluster,
+    name: String,
+    /// Committed in the database.
+    cursor: Vec<u8>,
+    once: bool,
+    progress: &'a mut Progress,
+}
+
+impl Session<'_> {
+    fn follow(&mut self, has_progressed: &mut bool) -> Result<()> {
+        let (mut maintained_at, mut epochs) = (Instant::now(), None);
+        loop {
+            let (mut served, mut complete, mut now_ms) = (0, 0, u64::MAX);
+            for share in self.cluster.by_group(0..partition::COUNT) {
+                let page = self.transfer_page(share[0])?;
+                (served, complete, now_ms) = (served + page.served, complete + page.complete, now_ms.min(page.now_ms));
+            }
+            *has_progressed = true;
+            let is_caught_up = complete == partition::COUNT && served == complete;
+            let is_done = self.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
+            if is_done || maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
+                self.table.delete_expired(now_ms)?;
+                if served < partition::COUNT {
+                    self.cluster.discover()?;
+                }
+                maintained_at = Instant::now();
+            }
+            self.progress.report(is_caught_up, is_done);
+            if is_done {
+                return Ok(());
+            }
+            if complete == served {
+                sleep(POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Reads and commits the next page of the group that serves `partition`.
+    fn transfer_page(&mut self, partition: usize) -> Result<Page> {
+        loop {
+            let mut request = Args::of(&["SINK", "READ", &self.name]);
+            request.push(&self.cursor);
+            let page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
+            let is_empty = page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
+            if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
+                self.cursor.clone_from(&page.cursor);
+                self.progress.count(&page);
+                return Ok(page);
+            }
+            self.stand_by()?;
+        }
+    }
+
+    /// Adopts the cursor of a competing connector.
+    fn stand_by(&mut self) -> Result<()> {
+        log!("standing by: another connector has advanced the cursor");
+        loop {
+            let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
+            if self.once || previous == self.cursor {
+                return Ok(());
+            }
+            sleep(STANDBY_INTERVAL);
+        }
+    }
+
+    /// Whether no partition has moved since the previous call. A pass during a move can count one partition twice and miss another.
+    /// The first call returns false, so a further pass also acknowledges the final cursor.
+    fn is_map_unchanged(&mut self, previous: &mut Option<Vec<Option<u64>>>) -> Result<bool> {
+        let epochs = self.cluster.settled_epochs().inspect_err(|_| sleep(MAINTENANCE_INTERVAL))?;
+        Ok(previous.replace(epochs) == *previous)
+    }
+}

@@ -1,0 +1,90 @@
+//! The flags of `corewheel connect sink` and `load`.
+
+use super::database::Location;
+use crate::corewheel::cluster::Cluster;
+use crate::corewheel::connection::ServerOptions;
+use crate::error::Result;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const RETRY_SECONDS: u64 = 30;
+
+const SINK_EXAMPLES: &str = "Examples:
+  corewheel connect sink sqlite:///var/lib/app/keys.db --prefix user:
+  corewheel connect sink postgres://app@db/shop --prefix cart: --from rediss://cache/shop
+
+FLUSHDB deletes the rows. The server retains changes for a stopped sink until you remove it with --drop.";
+
+const LOAD_EXAMPLES: &str = "Examples:
+  corewheel connect load sqlite:///var/lib/app/keys.db
+  corewheel connect load postgres://app@db/shop --prefix cart: --replace --to rediss://cache/shop";
+
+#[derive(clap::Args)]
+#[command(after_help = SINK_EXAMPLES)]
+pub(crate) struct SinkOptions {
+    /// Write the keys that start with this text; '' selects all
+    #[arg(long)]
+    pub(super) prefix: String,
+    /// The sink's name in Corewheel; no other table may use it [default: derived from the table and prefix]
+    #[arg(long)]
+    pub(super) name: Option<String>,
+    /// Exit once the table has caught up; the server keeps retaining changes
+    #[arg(long)]
+    pub(super) once: bool,
+    /// Remove the sink and exit; its rows stay
+    #[arg(long, conflicts_with = "once")]
+    pub(super) drop: bool,
+    #[command(flatten)]
+    pub(super) endpoints: Endpoints,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = LOAD_EXAMPLES)]
+pub(crate) struct LoadOptions {
+    /// Load only the keys that start with this text
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(super) prefix: String,
+    /// Overwrite keys that exist
+    #[arg(long)]
+    pub(super) replace: bool,
+    #[command(flatten)]
+    pub(super) endpoints: Endpoints,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Endpoints {
+    /// postgres://user@host:port/database, or sqlite:///absolute/path
+    url: String,
+    /// The table that holds the keys
+    #[arg(long, default_value = "corewheel_keys", value_parser = parse_table)]
+    pub(super) table: String,
+    /// File whose first line is PostgreSQL's password [default: the URL's, or $PGPASSWORD]
+    #[arg(long, value_name = "FILE")]
+    postgres_password_file: Option<PathBuf>,
+    /// Fail after retrying for this long without progress [default: 30, but no limit for a continuous sink]
+    #[arg(long, value_name = "SECONDS")]
+    retry_for: Option<u64>,
+    #[command(flatten)]
+    server: ServerOptions,
+}
+
+impl Endpoints {
+    pub(super) fn resolve(&self, prefix: &str) -> Result<(Location, Cluster)> {
+        if prefix.ends_with('*') {
+            log!("warning: --prefix is not a pattern, so its * matches only an asterisk");
+        }
+        // Discovery needs a readable key in every partition, which a prefix with a hash tag does not have.
+        let probe_prefix = if prefix.contains('{') { "corewheel:sink:" } else { prefix };
+        Ok((Location::parse(&self.url, self.postgres_password_file.as_deref())?, Cluster::new(self.server.resolve()?, probe_prefix)))
+    }
+
+    pub(super) fn retry_limit(&self, is_continuous: bool) -> Duration {
+        Duration::from_secs(self.retry_for.unwrap_or(if is_continuous { u64::MAX } else { RETRY_SECONDS }))
+    }
+}
+
+/// Such a name is safe between double quotes, and leaves space for the suffixes of index and sink names.
+fn parse_table(text: &str) -> std::result::Result<String, &'static str> {
+    let is_valid = (1..=40).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    is_valid.then(|| text.to_owned()).ok_or("use up to 40 lowercase letters, digits and underscores")
+}
