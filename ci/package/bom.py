@@ -58,7 +58,7 @@ def component(package, checksums):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--target", help="the platform of the program; this machine's if not said")
-    for name in ("sql", "connect"):
+    for name in ("sql", "connect", "operator"):
         parser.add_argument(f"--{name}", dest="workspace", action="store_const", const=name, help=f"describe corewheel-{name}")
     options = parser.parse_args()
     root, program = (os.path.join(ROOT, options.workspace), f"corewheel-{options.workspace}") if options.workspace else (ROOT, PROGRAM)

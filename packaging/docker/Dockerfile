@@ -5,16 +5,18 @@ WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel
 RUN cargo build --release --locked --manifest-path sql/Cargo.toml \
-    && cargo build --release --locked --manifest-path connect/Cargo.toml
+    && cargo build --release --locked --manifest-path connect/Cargo.toml \
+    && cargo build --release --locked --manifest-path operator/Cargo.toml
 
 FROM debian:trixie-slim
-# S3 backups and trace export need CA certificates.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
+# S3 backups and trace export need CA certificates. The operator's backup job needs curl, and the chart's hook openssl.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl openssl && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 999 corewheel && useradd --uid 999 --gid 999 --home-dir /data --no-create-home corewheel \
     && install --directory --owner 999 --group 999 --mode 750 /data
 COPY --from=build /src/target/dist/corewheel /usr/bin/corewheel
 COPY --from=build /src/sql/target/release/corewheel-sql /usr/bin/corewheel-sql
 COPY --from=build /src/connect/target/release/corewheel-connect /usr/bin/corewheel-connect
+COPY --from=build /src/operator/target/release/corewheel-operator /usr/bin/corewheel-operator
 USER 999:999
 VOLUME /data
 # RESP, HTTP and gRPC; then SQL, etcd, RCP and peers, which are off until configured.
