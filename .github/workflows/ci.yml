@@ -37,7 +37,7 @@ jobs:
           - name: simulator
             sections: simulator fuzz linearizability
           - name: raft-simulator
-            sections: raft_simulator spill
+            sections: raft_simulator regions spill
           - name: faults
             sections: release instructions e2e durable replica_faults resharding upgrade
           - name: redis
@@ -45,7 +45,9 @@ jobs:
           - name: services
             sections: release etcd rstmdb search sdk connect
           - name: sql
-            sections: release sql console soak packages
+            sections: release sql console soak deployment kubernetes
+          - name: packages
+            sections: packages
           - name: distributed-sql
             sections: release distributed_sql
           - name: coverage

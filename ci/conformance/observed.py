@@ -112,7 +112,7 @@ def judge(options, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--server", default="target/release/corewheel server")
-    parser.add_argument("--sql", action="store_true", help="also check the SQL panels, as `ci/full sql` does; needs corewheel-sql")
+    parser.add_argument("--sql", action="store_true", help="also check the SQL panels, as `ci/full deployment` does; needs corewheel-sql")
     with tempfile.TemporaryDirectory() as folder:
         judge(parser.parse_args(), folder)
 

@@ -1,0 +1,38 @@
+"""Installs, upgrades, uninstalls and reinstalls the chart. Its HAProxy does not run."""
+
+from kubernetes.case import Case
+from kubernetes.workload import Workload
+
+RELEASE = """corewheel packaging/kubernetes/chart --set replicaSet.enabled=true,drainSeconds=0,settings.sql-port=5433
+    --set encryption.existingSecret=keys,serviceAccount.create=true"""
+
+
+class Helm(Case):
+    def wait_ready(self) -> None:
+        self.wait("three ready members", lambda: sum(pod.is_ready for pod in self.members()) == 3)
+
+    def secrets(self) -> list[dict[str, str]]:
+        return [self.api("GET", f"secrets/{name}")["data"] for name in ("corewheel", "corewheel-peers")]
+
+    def test_secrets_outlive_the_release(self) -> None:
+        self.create_secret("keys", {"keys": f"1 {'12345678' * 8}\n"})
+        self.command(f"helm install {RELEASE}")
+        self.wait_ready()
+        secrets, workload = self.secrets(), Workload(self, self.password("corewheel"))
+        workload.check()
+        _, settings = self.members()[0].request("GET", "/v1/config?name=encryption-key-file", None, workload.password)
+        self.assertIn("/run/secrets/encryption/keys", str(settings))
+        self.command(f"helm upgrade {RELEASE}")
+        self.command("helm uninstall corewheel")
+        self.wait("the members to stop", lambda: not self.members())
+        self.command(f"helm install {RELEASE}")
+        self.wait_ready()
+        workload.check()
+        self.wait("SQL", lambda: self.members()[0].request("POST", "/v1/sql", {"query": "SELECT 1"}, workload.password)[0] == 200)
+
+        # A GitOps tool renders without a cluster, so it runs the hook every time.
+        hook = self.plane.root / "hook.yaml"
+        hook.write_text(self.command(f"helm template {RELEASE} --show-only templates/secret.yaml"))
+        self.command(f"kubectl apply --filename {hook}")
+        self.wait("the hook", lambda: self.api("GET", "jobs/corewheel-secrets", group="apis/batch/v1")["status"].get("succeeded"))
+        self.assertEqual(self.secrets(), secrets)

@@ -1,0 +1,245 @@
+"""The operator's procedures under a checked workload, and its handling of bad resources."""
+
+import re
+import shutil
+from typing import Any
+
+from kubernetes.control_plane import ApiError, issue_certificate
+from kubernetes.operator_case import OperatorCase
+from kubernetes.pod import Pod
+
+BATCH = "apis/batch/v1"
+RETIRED = "persistentvolumeclaims?labelSelector=corewheel.io/retired"
+BACKUP_VOLUME: dict[str, Any] = {
+    "pod": {"volumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}]},
+    "container": {"volumeMounts": [{"name": "backups", "mountPath": "/backups"}]},
+}
+
+
+class Killed(OperatorCase):
+    """The operator gets SIGKILL after every step, including those that create the cluster."""
+
+    kills_operator = True
+
+    def test_upgrade(self) -> None:
+        self.create(groups=2)
+        restarts = []
+
+        def record(pod: Pod) -> None:
+            others = [other for other in self.members() if other is not pod and not other.is_terminating]
+            restarts.append((pod.name, pod.request("GET", "/leaderz")[0], [other.request("GET", "/readyz")[0] for other in others]))
+
+        self.kubelet.on_termination = record
+        level = self.admin()["feature_level"]
+        self.assertEqual(set(self.change(version="next")), {"Restart", "TransferLeader"})
+        self.assertEqual(sorted(restarts), [(pod.name, 503, [200] * 5) for pod in self.members()])
+        self.assertEqual({pod.main["image"] for pod in self.members()}, {"corewheel:next"})
+        self.assertEqual(self.admin()["feature_level"], level)
+        self.change(finalizeVersion="next")
+        self.assertEqual(self.admin()["feature_level"], self.admin()["highest_feature_level"])
+
+    def test_rollback(self) -> None:
+        self.create()
+        old = self.uids()
+        # This passes the configuration check, but the server cannot start with it.
+        self.patch(settings={"unixsocket": "/etc/socket"})
+        self.wait_reason("Waiting", "(?s)db-main-.*/etc/socket")
+        self.workload.check()
+        self.assertEqual(self.condition("Available")["status"], "True")
+        self.change(settings={"unixsocket": None})
+        self.assertEqual(len(old & self.uids()), 2)
+
+    def test_spec_reverted_during_a_drain(self) -> None:
+        self.create(groups=2, replicas=1)
+        self.patch(groups=1)
+        self.wait("the drain to start", lambda: "Drain" in self.steps)
+        self.patch(groups=2)
+        self.wait_reason("RetiredVolume")
+        self.api("DELETE", RETIRED)
+        self.change()
+        self.assertEqual(self.partitions(), [128, 128])
+
+    def partitions(self) -> list[int]:
+        return sorted(group["partitions"] for group in self.admin("/groups")["groups"])
+
+    def test_groups(self) -> None:
+        self.create()
+        first = self.uids()
+        self.assertEqual(self.change(groups=3), ["Resize", "Resize", "Rebalance"])
+        self.assertEqual(self.partitions(), [85, 85, 86])
+        self.assertEqual(self.change(groups=1), ["Drain", *["Retire"] * 3, "RemoveGroup"] * 2)
+        self.wait("only the first group to remain", lambda: self.uids() == first)
+        self.patch(groups=2)
+        self.wait_reason("RetiredVolume", "data-db-g1-0")
+        self.assertEqual(len(self.api("DELETE", RETIRED)["items"]), 6)
+        self.change()
+        self.assertEqual(self.partitions(), [128, 128])
+
+    def test_replicas(self) -> None:
+        self.create(replicas=1)
+        first = self.uids()
+        self.assertEqual(self.change(replicas=3), ["Resize"])
+        self.admin("/transfer-leader", {"member": self.admin()["id"]})
+        self.assertEqual(
+            self.change(replicas=1), ["Retire", "TransferLeader", "RemoveMember", "Resize", "Retire", "RemoveMember", "Resize"]
+        )
+        self.wait("only the first member to remain", lambda: self.uids() == first)
+        self.assertEqual(len(self.admin()["members"]), 1)
+        self.assertEqual(self.change(version="next", storage={"size": "1Ti"}), ["Restart", "Expand"])
+        self.assertEqual(self.api("GET", "persistentvolumeclaims/data-db-main-0")["spec"]["resources"]["requests"], {"storage": "1Ti"})
+
+    def lose_volumes(self, pods: list[Pod]) -> None:
+        for pod in pods:
+            self.api("PATCH", f"persistentvolumeclaims/data-{pod.name}/status", {"status": {"phase": "Lost"}})
+            pod.kill()
+            shutil.rmtree(pod.volumes["data"])
+        self.wait_reason("VolumeLost")
+
+    def test_lost_volume(self) -> None:
+        self.create()
+        old = {member["id"] for member in self.admin()["members"]}
+        for pod in self.members():
+            self.lose_volumes([pod])
+            self.api("DELETE", f"persistentvolumeclaims/data-{pod.name}")
+            self.change()
+        self.assertEqual(self.steps.count("Replace"), 3)
+        self.assertEqual([member["id"] in old for member in self.admin()["members"]], [False] * 3)
+        self.assertTrue(self.admin("/verify", {})["consistent"])
+
+        # With all volumes empty, the members must not found a new cluster.
+        self.lose_volumes(self.members())
+        for pod in self.members():
+            self.api("PATCH", f"persistentvolumeclaims/data-{pod.name}/status", {"status": {"phase": "Bound"}})
+        self.wait("the members to refuse", lambda: all("no peer belongs to a replica set yet" in pod.output for pod in self.members()))
+        self.wait("the outage to be reported", lambda: self.condition("Available")["status"] == "False")
+
+    def certificate(self) -> dict[str, str]:
+        folder = self.plane.root / self.namespace
+        folder.mkdir(exist_ok=True)
+        issue_certificate(folder, f"DNS:db.{self.namespace}.svc")
+        return {name: (folder / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")}
+
+    def test_tls_and_ports(self) -> None:
+        self.create()
+        self.create_secret("tls", self.certificate())
+        ports = {"resp": 6000, "tls": 6001, "http": 8443, "grpc": 9000, "sql": 5433, "etcd": 2379, "rcp": 7401}
+        steps = self.change(tlsSecret="tls", ports=ports, settings={"http-plain": "off"})
+        self.assertEqual(steps.count("Restart"), 3)
+        self.assertEqual({port["name"]: port["port"] for port in self.api("GET", "services/db")["spec"]["ports"]}, ports)
+        self.wait("SQL", lambda: self.members()[0].request("POST", "/v1/sql", {"query": "SELECT 1"}, self.workload.password)[0] == 200)
+        old = self.uids()
+        self.api("PATCH", "secrets/tls", {"stringData": self.certificate()})
+        self.wait("a restart with the renewed certificate", lambda: not old & self.uids())
+        self.change()
+
+    def create_with_backups(self, **spec: Any) -> None:
+        claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.api("POST", "persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": claim})
+        self.create(backup={"to": "/backups/db", "schedule": "0 0 29 2 *", "keep": 1}, **BACKUP_VOLUME, **spec)
+
+    def back_up(self, job: str) -> str:
+        self.command(f"kubectl create job {job} --from cronjob/db-backup")
+        self.wait("the backup", lambda: self.api("GET", f"jobs/{job}", group=BATCH)["status"].get("succeeded"))
+        [pod] = self.names(f"pods?labelSelector=job-name={job}&fieldSelector=status.phase=Succeeded")
+        return re.findall(r'(?:"id":"|Created cluster backup )(\w+)', self.kubelet.pods[pod].output)[0]
+
+    def check_restore(self, groups: int = 1, **spec: Any) -> None:
+        before = self.workload.check()
+        backup = self.back_up("last")
+        after = self.workload.check()[-10:]
+        self.workload.stop()
+        self.delete()
+        self.command("kubectl delete pvc --selector corewheel.io/cluster=db")
+        restore = {"from": "/backups/db", "backup": backup, "raiseCounters": True}
+        self.submit(restore=restore, passwordSecret="db-password", **BACKUP_VOLUME, **spec)
+        if groups > 1:
+            # Too few groups must not give an empty or partial cluster.
+            self.wait_reason("Waiting", "(?s)db-main-0: .*backup")
+            self.patch(groups=groups - 1)
+            self.wait_reason("InvalidSpec", "spec.groups")
+            self.patch(groups=groups)
+        self.wait_reason("Ready")
+        self.assertEqual(self.workload.missing(before + after), after)
+
+        # A member that loses its volume later gets the current data, not the backup.
+        self.members()[0].request("PUT", f"/v1/keys/key:{after[0]}", after[0], self.workload.password)
+        self.lose_volumes(self.members()[:1])
+        self.api("DELETE", f"persistentvolumeclaims/data-{self.members()[0].name}")
+        self.wait_reason("Ready")
+        self.assertEqual(self.workload.missing(before + after), after[1:])
+
+    def test_restore_replica_set(self) -> None:
+        self.create_with_backups()
+        self.change(backup={"schedule": "* * * * *"})
+        self.wait("a scheduled backup", lambda: "lastSuccessfulTime" in self.api("GET", "cronjobs/db-backup", group=BATCH)["status"])
+        self.change(backup={"schedule": "0 0 29 2 *"})
+        newest = self.back_up("second")
+        _, store = self.members()[0].request("GET", "/v1/backups", None, self.workload.password)
+        self.assertEqual([backup["id"] for backup in store["backups"]], [newest])
+        self.check_restore()
+
+    def test_restore_sharded(self) -> None:
+        self.create_secret("tls", self.certificate())
+        self.create_secret("keys", {"keys": f"1 {'12345678' * 8}\n"})
+        self.create_with_backups(groups=3, replicas=1, tlsSecret="tls", encryptionSecret="keys")
+        self.check_restore(groups=3, encryptionSecret="keys")
+        self.assertEqual(self.partitions(), [85, 85, 86])
+
+    def test_restore_after_scaling(self) -> None:
+        self.create_with_backups(replicas=1)
+        self.back_up("single")
+        self.change(groups=2)
+        self.back_up("sharded")
+        self.change(groups=1)
+        self.check_restore()
+
+
+class Undisturbed(OperatorCase):
+    def test_bad_values_change_nothing(self) -> None:
+        self.create(replicas=1)
+        uids, group = self.uids(), self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"]
+        rejected: list[tuple[dict[str, Any], str]] = [
+            ({"replicas": 2}, "spec.replicas: Unsupported value"),
+            ({"groups": 65}, "spec.groups.*less than or equal to 64"),
+            ({"group": 2}, "unknown field.*spec.group"),
+            ({"image": "corewheel:1"}, "spec.image.*should match"),
+            ({"ports": {"sql": 6379}}, "spec.ports.*must differ"),
+            ({"storage": {"className": "other"}}, "spec.storage.className.*cannot be changed"),
+            ({"settings": {"dir": "/"}}, "spec.settings.*set by the operator"),
+            ({"restore": {"from": "/a", "backup": "20260101T000000000Z"}}, "spec.restore.*when the resource is created"),
+        ]
+        for spec, pattern in rejected:
+            self.assertRaisesRegex(ApiError, pattern, self.patch, **spec)
+        reported: list[tuple[dict[str, Any], str]] = [
+            ({"tlsSecret": "absent"}, "spec.tlsSecret: there is no Secret absent"),
+            ({"backup": {"to": "s3://bucket/db", "schedule": "daily"}}, "spec.schedule.*5 fields"),
+            ({"backup": {"to": "/unmounted", "schedule": "@daily"}}, "spec.backup.to.*volumeMounts"),
+            ({"container": {"resources": {"limit": {}}}}, "resources.limit.*not declared"),
+            ({"container": {"volumeMounts": [{"name": "absent", "mountPath": "/a"}]}}, "volumeMounts.*Not found"),
+            ({"settings": {"maxmemory-policy": "oldest"}}, "(?is)maxmemory.policy.*allkeys-lru"),
+            ({"settings": {"max-memory": "1gb"}}, "(?i)max.memory"),
+        ]
+        for spec, pattern in reported:
+            self.patch(paused=False, groups=2, **spec)
+            self.wait_reason("InvalidSpec", pattern)
+            self.patch(paused=True, **dict.fromkeys(spec))
+        self.wait_reason("Paused")
+        self.patch(paused=False, version="absent")
+        self.wait_reason("Waiting", "cannot pull corewheel:absent")
+        self.assertEqual(self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"], group)
+        self.assertEqual(self.change(version="0.2.0", groups=1, settings={"drain-delay-s": 0}), [])
+        self.assertEqual(self.uids(), uids)
+        events = self.api("GET", "events?fieldSelector=involvedObject.kind=CorewheelCluster")["items"]
+        self.assertCountEqual([event["reason"] for event in events if event["type"] == "Normal"], self.steps)
+        self.assertEqual(sum(event["reason"] == "InvalidSpec" for event in events), len(reported))
+
+    def test_data_outlives_the_resource(self) -> None:
+        self.create(groups=2, replicas=1)
+        self.delete()
+        self.submit(replicas=1)
+        self.assertIn("Drain", self.change())
+
+    def test_example(self) -> None:
+        self.command("kubectl apply --filename packaging/kubernetes/operator/example.yaml")
+        self.wait_reason("Ready")
+        self.assertRegex(self.command("kubectl get cwc"), r"db +1 +3 +0.2.0 +True")
