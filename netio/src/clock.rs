@@ -31,10 +31,11 @@ impl Now {
     pub(crate) fn from_system() -> Now {
         let monotonic = read(libc::CLOCK_MONOTONIC);
         let wall = read(libc::CLOCK_REALTIME);
+        let us = wall.1 as u32 / 1_000;
         Now {
             monotonic: MonotonicNs(monotonic.0 * 1_000_000_000 + monotonic.1),
-            wall: WallMs(wall.0 * 1_000 + wall.1 / 1_000_000),
-            wall_us_part: (wall.1 / 1_000 % 1_000) as u16,
+            wall: WallMs(wall.0 * 1_000 + u64::from(us / 1_000)),
+            wall_us_part: (us % 1_000) as u16,
         }
     }
 }
@@ -50,6 +51,6 @@ fn read(clock: libc::clockid_t) -> (u64, u64) {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is valid for writing for the duration of the call.
     let done = unsafe { libc::clock_gettime(clock, &mut time) };
-    assert_eq!(done, 0, "clock {clock} is unavailable");
+    assert!(done == 0, "a system clock is unavailable");
     (time.tv_sec as u64, time.tv_nsec as u64)
 }

@@ -23,8 +23,13 @@ impl<K: Kernel> Core<K> {
     /// Reads the time for a new iteration.
     #[inline]
     pub(super) fn read_clock(&mut self) {
-        let now = self.entry_clock.advance(self.kernel.now());
-        self.now = if now.wall > self.now.wall { self.hold_for_backlog(now) } else { now };
+        // Copied by field, which keeps them in registers.
+        let Now { monotonic, wall, wall_us_part } = self.entry_clock.advance(self.kernel.now());
+        if wall > self.now.wall {
+            self.now = self.hold_for_backlog(Now { monotonic, wall, wall_us_part });
+        } else {
+            (self.now.monotonic, self.now.wall, self.now.wall_us_part) = (monotonic, wall, wall_us_part);
+        }
     }
 
     /// Runs at most once per millisecond, unless there is a backlog.

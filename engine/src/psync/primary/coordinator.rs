@@ -187,7 +187,7 @@ pub(super) struct Coordinator {
     /// A `REPLCONF GETACK` is due.
     needs_getack: bool,
     /// Indexed by destination core.
-    outbox: Vec<VecDeque<PsyncMessage>>,
+    outbox: Outbox,
     counts: SyncCounts,
     now: MonotonicNs,
     /// When a replica was last connected.
@@ -213,7 +213,7 @@ impl Coordinator {
             sync_number: 0,
             waiters: Vec::new(),
             needs_getack: false,
-            outbox: (0..core_count).map(|_| VecDeque::new()).collect(),
+            outbox: Outbox { queues: (0..core_count).map(|_| VecDeque::new()).collect(), len: 0 },
             counts: SyncCounts::default(),
             now,
             last_replica_at: now,
@@ -227,7 +227,7 @@ impl Coordinator {
 
     /// Whether the next event-loop iteration has work even without a new message.
     pub(super) fn has_work(&self) -> bool {
-        !self.unflushed.is_empty() || self.needs_getack || self.outbox.iter().any(|messages| !messages.is_empty())
+        !self.unflushed.is_empty() || self.needs_getack || self.outbox.len > 0
     }
 
     /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
@@ -267,7 +267,8 @@ impl Coordinator {
 
     /// Pops the oldest message for a core.
     pub(super) fn next(&mut self, core: CoreId) -> Option<PsyncMessage> {
-        let message = self.outbox[usize::from(core.0)].pop_front()?;
+        let message = self.outbox.queues[usize::from(core.0)].pop_front()?;
+        self.outbox.len -= 1;
         if let PsyncMessage::Stream { conn, bytes } = &message
             && let Some(follower) = self.followers.iter_mut().find(|follower| (follower.id.home, follower.id.conn) == (core, *conn))
         {
@@ -441,7 +442,7 @@ impl Coordinator {
             let is_enough = replicas >= wanted;
             if is_enough || replicas != waiter.reported {
                 waiter.reported = replicas;
-                outbox[usize::from(waiter.client_core.0)].push_back(PsyncMessage::Reached { ticket: waiter.handle, replicas, is_enough });
+                outbox.push(waiter.client_core, PsyncMessage::Reached { ticket: waiter.handle, replicas, is_enough });
             }
             !is_enough
         });
@@ -555,7 +556,7 @@ impl Coordinator {
                 slow.push(follower.id);
             }
             let message = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
-            self.outbox[usize::from(follower.id.home.0)].push_back(message);
+            self.outbox.push(follower.id.home, message);
         }
         slow.into_iter().for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
     }
@@ -590,12 +591,26 @@ impl Coordinator {
     }
 
     fn send(&mut self, core: CoreId, message: PsyncMessage) {
-        self.outbox[usize::from(core.0)].push_back(message);
+        self.outbox.push(core, message);
     }
 
     fn send_all(&mut self, message: impl Fn(u64) -> PsyncMessage) {
         let number = self.sync.as_ref().map_or(0, |sync| sync.number);
-        self.outbox.iter_mut().for_each(|messages| messages.push_back(message(number)));
+        (0..self.outbox.queues.len() as u16).for_each(|core| self.send(CoreId(core), message(number)));
+    }
+}
+
+/// The messages for each core. Every iteration tests their total.
+#[derive(Debug)]
+struct Outbox {
+    queues: Vec<VecDeque<PsyncMessage>>,
+    len: usize,
+}
+
+impl Outbox {
+    fn push(&mut self, core: CoreId, message: PsyncMessage) {
+        self.queues[usize::from(core.0)].push_back(message);
+        self.len += 1;
     }
 }
 
