@@ -40,6 +40,8 @@ pub use range::KeyRange;
 pub use service::{Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read, first_key_written};
 pub use snapshot::Snapshot;
 #[doc(hidden)]
+pub use stores::editor::{CHANGE_INDEX_PREFIX, Editor};
+#[doc(hidden)]
 pub use stores::erase::{Erasure, Tally};
 pub use stores::{Outcome, StoreId, Stores};
 pub use tree::Rows;

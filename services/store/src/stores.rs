@@ -1,6 +1,7 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
 mod cold;
+pub(crate) mod editor;
 pub(crate) mod erase;
 mod floor;
 pub(crate) mod memory;
@@ -87,6 +88,7 @@ pub struct Stores {
     level: SharedLevel,
     counter_floor: Arc<AtomicU64>,
     cold: cold::Cold,
+    spare: editor::Spare,
 }
 
 impl Stores {
@@ -105,6 +107,7 @@ impl Stores {
             level: SharedLevel::default(),
             counter_floor: Arc::default(),
             cold: cold::Cold::default(),
+            spare: editor::Spare::default(),
         }
     }
 

@@ -64,6 +64,11 @@ fn bulk_changes_to_a_tree_equal_single_ones() {
             assert!(removed.iter().eq(single.iter().take(count)));
             removed.iter().for_each(|(key, _)| _ = single.set(key, None));
         }
+        if step % 7 == 0 {
+            let range = random_key(&mut rng, 4)..=random_key(&mut rng, 4);
+            bulk.remove_range(range.start(), range.end());
+            single.clone().iter().filter(|(key, _)| range.contains(&key.to_vec())).for_each(|(key, _)| _ = single.set(key, None));
+        }
         assert!(bulk.iter().eq(single.iter()));
         assert_eq!((bulk.bytes(), bulk.digest()), (single.bytes(), single.digest()));
     }

@@ -23,6 +23,8 @@ pub(crate) enum Op<'a> {
     Delete(&'a [u8]),
     PutRow(&'a [u8], &'a [u8]),
     DeleteRow(&'a [u8]),
+    /// From the first key through the second. Only an [`crate::Editor`] logs it, so it is never rolled back.
+    DeleteRows(&'a [u8], &'a [u8]),
     SetDeadline(&'a [u8], u64),
     ClearDeadline(&'a [u8]),
     Compact(Revision),
@@ -61,6 +63,7 @@ impl<'a> Op<'a> {
             Op::SetRetention(retention) => put(9, &[], &[retention.revisions, retention.age_ms]),
             Op::Destroy => put(10, &[], &[]),
             Op::Forget(position) => put(32, &[position], &[]),
+            Op::DeleteRows(first, last) => put(33, &[first, last], &[]),
             Op::EndRevision => put(11, &[], &[]),
             Op::DeleteAt { key, revision, now } => put(20, &[key], &[revision, now]),
         }
@@ -84,6 +87,7 @@ impl<'a> Op<'a> {
             11 => Op::EndRevision,
             20 => Op::DeleteAt { key: take_bytes(input, KEY_BYTES_MAX)?, revision: take_number(input)?, now: take_number(input)? },
             32 => Op::Forget(take_bytes(input, KEY_BYTES_MAX)?),
+            33 => Op::DeleteRows(take_bytes(input, ROW_KEY_BYTES_MAX)?, take_bytes(input, ROW_KEY_BYTES_MAX)?),
             _ => return None,
         })
     }
@@ -111,7 +115,7 @@ pub(crate) fn prefetch(mut effects: &[u8], prefetch: &mut Prefetch<'_>) {
     while let Some(op) = Op::decode(&mut effects) {
         match op {
             Op::Put { key, .. } | Op::Delete(key) | Op::DeleteAt { key, .. } => prefetch.key(key),
-            Op::PutRow(key, _) | Op::DeleteRow(key) => prefetch.row(key),
+            Op::PutRow(key, _) | Op::DeleteRow(key) | Op::DeleteRows(key, _) => prefetch.row(key),
             _ => {}
         }
     }
@@ -164,6 +168,7 @@ impl<'a> Transaction<'a> {
             Op::DeleteAt { key, revision, now } => self.delete_at(key, revision, now),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
+            Op::DeleteRows(first, last) => self.store.tables[Table::Rows as usize].remove_range(first, last),
             Op::SetDeadline(id, at) => {
                 self.deadline_min = self.deadline_min.min(at);
                 self.schedule(id, Some(&at.to_be_bytes()));

@@ -219,7 +219,8 @@ impl Stores {
     /// Returns whether the store is finished.
     fn erase_in(&mut self, id: &StoreId, erasure: &mut Erasure<'_>, now: u64) -> bool {
         let Some(hook) = self.service(id).on_erase else {
-            erasure.count(Tally::Skipped, 1);
+            // The change index holds an erased key only until its deletion is acknowledged.
+            erasure.count(Tally::Skipped, usize::from(!id.name.starts_with(crate::CHANGE_INDEX_PREFIX.as_bytes())));
             return true;
         };
         self.resume_if_needed(id, now);

@@ -59,6 +59,23 @@ impl Tree {
         removed.iter().for_each(|row| self.totals.remove(seahash::hash(row.0), row));
         removed
     }
+
+    /// Removes the rows from `first` through `last`.
+    pub(crate) fn remove_range(&mut self, first: &[u8], last: &[u8]) {
+        while let Some(next) = self.iter_from(first).next().filter(|(key, _)| *key <= last).map(|(key, _)| key.to_vec()) {
+            let mut totals = self.totals;
+            self.edit(&next, |leaf, _| {
+                let start = leaf.search(&next).expect("it was just found");
+                let end = leaf.search(last).map_or_else(|index| index, |index| index + 1);
+                (start..end).map(|index| leaf.row(index)).for_each(|row| totals.remove(seahash::hash(row.0), row));
+                leaf.offsets.drain(start + 1..end);
+                leaf.resize_row(start, 0);
+                leaf.offsets.remove(start);
+                ((), Vec::new())
+            });
+            self.totals = totals;
+        }
+    }
 }
 
 impl Leaf {
