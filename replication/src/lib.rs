@@ -36,6 +36,8 @@ pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};
 pub use encoding::{Bytes, Encoding};
 pub use error::Error;
 pub use groups::Network;
+#[doc(hidden)]
+pub use groups::region::{RegionReader, RegionWriter};
 pub use host::Host;
 pub use log::LOG_DIR;
 pub use node::discovery::parse_peers;

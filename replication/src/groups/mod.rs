@@ -6,6 +6,7 @@
 pub(crate) mod marker;
 mod message;
 mod network;
+pub(crate) mod region;
 mod registration;
 mod remote;
 pub(crate) mod server;
@@ -44,6 +45,7 @@ pub(crate) struct Groups {
     /// Notified when the directory or any group's topology changes.
     changed: Signal,
     markers: marker::Markers,
+    regions: region::Acceptor,
     /// The node that last answered a registration: its address, and the name that its certificate must match.
     seed: RefCell<Option<(String, String)>>,
 }

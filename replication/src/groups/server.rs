@@ -73,7 +73,9 @@ pub(super) async fn execute(node: &Rc<Node>, call: Call) -> Result<Vec<u8>, Call
             timeout(REQUEST_TIMEOUT, Box::pin(marker::execute(node, node.vote().term, &body))).await.unwrap_or_else(timed_out)
         }
         Call::Request { service, partition, body } => {
-            let core = node.groups.cores.borrow().get(usize::from(partition)).copied().or((partition == 0).then_some(0));
+            let tables = [&node.groups.cores, &node.groups.regions.cores];
+            let core =
+                tables.iter().find_map(|cores| cores.borrow().get(usize::from(partition)).copied()).or((partition == 0).then_some(0));
             let core = core.ok_or_else(|| CallError::Unavailable(format!("partition {partition} is unknown to this group")))?;
             let (sender, reply) = flume::bounded(1);
             node.cores.send(core, Event::GroupRequest(GroupRequest { service, partition, body, responder: Responder(sender) }));

@@ -48,7 +48,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(super) async fn receive_bytes(&mut self) -> Result<Vec<u8>, PeerError> {
+    pub(crate) async fn receive_bytes(&mut self) -> Result<Vec<u8>, PeerError> {
         let length = self.socket.read_u32_le().await? as usize;
         if length > self.bytes_max {
             return Err(PeerError::Malformed("its length exceeds the limit"));
@@ -111,7 +111,7 @@ impl Writer {
         frame
     }
 
-    pub(super) async fn send_bytes(&mut self, body: &[u8]) -> Result<(), PeerError> {
+    pub(crate) async fn send_bytes(&mut self, body: &[u8]) -> Result<(), PeerError> {
         let mut frame = Writer::buffer(body.len());
         frame.extend_from_slice(body);
         self.finish(frame).await
@@ -149,7 +149,7 @@ impl Connection {
     }
 
     /// Applies the handshake's agreement on compression to all later frames.
-    pub(super) fn set_between_regions(&mut self, is_agreed: bool) {
+    pub(crate) fn set_between_regions(&mut self, is_agreed: bool) {
         (self.reader.is_between_regions, self.writer.is_between_regions) = (is_agreed, is_agreed);
     }
 

@@ -119,6 +119,10 @@ fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String
 
 fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
     let (name, address) = (&node.config.cluster_name, &node.config.node.peer_address);
+    if hello.purpose == Purpose::Region && hello.to.is_none() {
+        // Only a namespace that is linked to the caller's region accepts its changes.
+        return Ok(());
+    }
     if hello.cluster_name != *name {
         return Err(format!("wrong cluster name: {address} is in {name:?}, not {:?}", hello.cluster_name));
     }

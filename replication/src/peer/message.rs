@@ -21,6 +21,8 @@ pub(crate) enum Purpose {
     Tunnel,
     /// Calls from another group of a sharded cluster, one at a time.
     Groups,
+    /// Since feature level 4: a link from an independent cluster.
+    Region,
 }
 
 /// The first message of a connection. The answer is a `Result<Welcome, String>`.

@@ -2,7 +2,7 @@
 
 mod broadcast;
 mod compression;
-mod frame;
+pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod levels;
 mod link;

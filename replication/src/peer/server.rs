@@ -83,6 +83,9 @@ impl Server {
         if hello.purpose == Purpose::Groups {
             return Box::pin(crate::groups::server::serve(node, connection, hello)).await;
         }
+        if hello.purpose == Purpose::Region {
+            return Box::pin(crate::groups::region::serve(node, connection)).await;
+        }
         let _permit = self.connections.try_acquire().map_err(|_| PeerError::Overloaded)?;
         if hello.to.is_some() {
             node.raft_started().await;
