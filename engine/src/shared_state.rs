@@ -115,6 +115,8 @@ pub struct SharedState {
     pub cluster: ClusterState,
     /// The map of a sharded cluster.
     pub groups: Groups,
+    /// The state of links and sinks.
+    pub(crate) region_reports: regions::status::Reports,
     /// Hot restart state.
     pub succession: HotRestart,
     /// See [`persistence::counter_floor`].
@@ -217,6 +219,7 @@ impl SharedState {
             slow_ids: Arc::default(),
             cluster: ClusterState::default(),
             groups: Groups::default(),
+            region_reports: Default::default(),
             succession: HotRestart::default(),
             counter_floor: Arc::default(),
             failed: AtomicBool::new(false),

@@ -6,6 +6,8 @@
 
 pub mod acl;
 #[doc(hidden)]
+pub mod change_index;
+#[doc(hidden)]
 pub mod cold;
 mod collection;
 pub mod command;

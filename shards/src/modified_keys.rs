@@ -204,6 +204,9 @@ impl Shard {
         if !matches!(fate, Fate::Missed | Fate::Made | Fate::Removed) {
             self.indexing.note_key(db, key);
         }
+        if self.change_index.is_capturing && matches!(fate, Fate::Written | Fate::Removed | Fate::Kept | Fate::Joined) {
+            self.change_index.capture(db, key);
+        }
         if self.touches_noted {
             self.touched.note(db, key, Some(fate));
         }

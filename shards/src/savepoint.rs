@@ -58,6 +58,7 @@ impl Savepoint {
         if !Savepoint::must_prepare(command) {
             return true;
         }
+        shard.change_index.hold(true);
         // A malformed request changes nothing.
         let Ok(target_db) = validate::target_db(command, args, shard.db_count()) else { return true };
         for index in keys_of(command, args) {
@@ -89,6 +90,7 @@ impl Savepoint {
 
     /// Keeps the changes.
     pub fn release(self, shard: &mut Shard) {
+        shard.change_index.hold(false);
         let records = self.records.values().flatten().map(|bytes| Record::trusted(bytes));
         shard.larges.end_undo(records.filter(|record| record.tag().is_large()).map(LargeId::of));
     }
@@ -124,6 +126,7 @@ impl Savepoint {
             }
         }
         (shard.counts.hits, shard.counts.misses) = (self.hits, self.misses);
+        shard.change_index.discard_captured();
         self.release(shard);
     }
 }

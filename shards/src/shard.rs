@@ -207,9 +207,10 @@ pub struct Shard {
     /// See [`Shard::drain_expired_fields`].
     pub(crate) expired_fields: Victims,
     pub(crate) touches_noted: bool,
-    /// Whether `touches_noted` or `indexing` is on, so that a write checks one flag.
+    /// Whether `touches_noted`, `indexing` or the capture of `change_index` is on, so that a write checks one flag.
     pub(crate) is_observed: bool,
     pub(crate) indexing: crate::indexing::Indexing,
+    pub(crate) change_index: crate::change_index::ChangeIndex,
     pub(crate) made_noted: bool,
     pub(crate) missed_noted: bool,
     pub(crate) touched: ModifiedKeys,
@@ -267,6 +268,7 @@ impl Shard {
             touches_noted: false,
             is_observed: false,
             indexing: Default::default(),
+            change_index: Default::default(),
             made_noted: false,
             missed_noted: false,
             touched: ModifiedKeys::default(),
@@ -503,6 +505,10 @@ impl Shard {
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
+        // Another region or a sink may hold a key that is missing here.
+        if self.change_index.is_capturing {
+            self.change_index.capture(db, key.bytes);
+        }
         let Some((place, handle)) = self.locate(db, key) else { return false };
         if self.raw_record(handle).is_over(now) {
             self.expire_at(db, key.partition(), place, handle);

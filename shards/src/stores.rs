@@ -16,6 +16,7 @@ use services::SERVICES;
 use std::sync::LazyLock;
 use store::{Outcome, Service, Value};
 
+pub(crate) use layouts::tag_of;
 #[doc(hidden)]
 pub use layouts::{Layouts, StoreCounts};
 #[doc(hidden)]

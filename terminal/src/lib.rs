@@ -22,6 +22,8 @@ mod info;
 pub mod job;
 mod link;
 pub mod machine;
+#[doc(hidden)]
+pub mod region;
 mod reply;
 mod request;
 pub mod status;

@@ -58,7 +58,7 @@ pub(super) fn replace_group<K: Kernel>(ctx: &mut CommandContext<'_, K>, id: Memb
     ctx.reply_from_task(move |network, _| async move { Ok(json_reply(&Replacement::request(&network, group, id, is_confirmed).await?)) });
 }
 
-fn json_reply(report: &serde_json::Value) -> Vec<u8> {
+pub(super) fn json_reply(report: &serde_json::Value) -> Vec<u8> {
     let mut out = Vec::new();
     Reply::new(&mut out, Proto::Resp2).bulk(report.to_string().as_bytes());
     out

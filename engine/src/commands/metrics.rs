@@ -40,6 +40,7 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
         crate::cluster::report::metrics(&status, &mut out);
         crate::groups::report::metrics(ctx.shared(), &mut out);
     }
+    ctx.shared().region_reports.collect(ctx.shared().catalog.get().changes(), ctx.settings(), &mut out);
     ctx.shared().sql.collect(&mut out);
     ctx.shared().shares.collect(gateway, &mut out);
     out.into_text(format)

@@ -3,6 +3,7 @@
 //! Each is a [`CommandHandler`]. Those that need data from every core finish in a [`GatherCallback`].
 
 mod acl;
+mod changes;
 mod client;
 mod cluster;
 mod command;
@@ -213,6 +214,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         _ if name.ends_with("|help") => command::help,
         _ if name.starts_with("replicaset|") => replica_set::replicaset,
         _ if name.starts_with("ft.") && !["ft.config", "ft.cursor"].contains(&name) && !name.starts_with("ft.sug") => search::handle,
+        _ if name.starts_with("region|") || name.starts_with("sink|") => changes::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
         _ => return None,

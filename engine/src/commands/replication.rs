@@ -143,6 +143,9 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     else {
         return reply.error("ERR Invalid master host");
     };
+    if ctx.shared().catalog.get().changes().values().any(|definition| !definition.is_empty()) {
+        return reply.error("ERR a replica cannot have sinks, links or counters; remove those in REGION STATUS ALL first");
+    }
     let origin = Origin { host: host.to_owned(), port };
     if settings.origin.as_ref() == Some(&origin) {
         return reply.status("OK Already connected to specified master");

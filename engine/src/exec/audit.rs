@@ -143,6 +143,9 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
     {
         ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
     }
+    if command.properties().action == Action::ReadSink {
+        ranges.extend(shared.catalog.get().sink(request.db, args.get(2)).map(|sink| (KeyRange::prefix(&sink.prefix), Access::Read)));
+    }
     let keys = keys.chain(ranges.iter().filter(|(range, _)| settings.access_prefixes.overlaps(range)).map(|(range, _)| &range.start[..]));
     let keys = keys.chain(sort_patterns(request).filter(|pattern| settings.access_prefixes.overlaps(&pattern_range(pattern))));
     let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();

@@ -2,6 +2,7 @@
 //!
 //! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
+mod change_index;
 mod changes;
 pub(crate) mod fused;
 
@@ -158,6 +159,10 @@ impl Executor {
             has_rules = self.quotas.rule_writes() && command.flags.has(Flags::WRITE);
         }
         if has_rules {
+            if let Some(error) = self.shard.change_refusal(command, job.args, job.db, &job.key, job.now) {
+                self.tell_removed(job.now);
+                return self.reject(job, &error, out, started_ns, clock);
+            }
             self.perform_with_rules(job, command, handler, out);
         } else {
             self.perform(job, command, handler, out);

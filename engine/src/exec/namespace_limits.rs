@@ -36,7 +36,7 @@ impl Executor {
     ) {
         let (ruled, changes_before) = (self.keys_with_ttl_rules(job, command), self.shard.changes());
         let large_bytes = self.large_bytes_named(job, command);
-        self.perform(job, command, handler, out);
+        self.perform_indexed(job, command, handler, out);
         if self.shard.changes() != changes_before {
             let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
@@ -247,7 +247,7 @@ impl Executor {
         let key = self.shard.key(words[1]);
         let job = Job { command: number, args: Args::new(&bytes, &spans), key, db, proto: Proto::Resp2, now, no_touch: true };
         let depends = self.take_depends();
-        self.perform(&job, command, handler, &mut Vec::new());
+        self.perform_indexed(&job, command, handler, &mut Vec::new());
         self.depends = self.depends.max(depends);
     }
 }

@@ -465,6 +465,9 @@ impl<K: Kernel> Core<K> {
         if self.may_expire_keys() {
             self.retention_step();
         }
+        if self.executor.shard.has_change_indexes() && self.transfer.is_available() && !self.is_loading() && self.may_write_stores() {
+            self.with_regions(|regions| regions.maintain());
+        }
         self.poll_final_save();
         if let Some(pause) = self.clients.pause()
             && pause.until <= self.now.monotonic

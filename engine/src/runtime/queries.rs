@@ -7,6 +7,7 @@ use crate::namespaces::sweep::StoreErasure;
 use crate::net::eviction::ClientMemory;
 use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, context};
+use crate::runtime::features::regions::read_sink;
 use base::request::Request;
 use netio::{Kernel, MonotonicNs};
 use shards::command::properties::{Action, properties_of};
@@ -19,6 +20,11 @@ impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.
     pub(crate) fn answer_query(&mut self, query: &ShardQuery) -> ShardResponse {
         match query {
+            ShardQuery::Run(request, _) if properties_of(request.command).action == Action::ReadSink => {
+                let response = self.with_regions(|regions| read_sink(regions, request));
+                self.executor.depend_on_all();
+                return response;
+            }
             ShardQuery::Run(request, now) => match StoreErasure::of(request) {
                 Some(step) => return self.erase_stores(&step),
                 None => return self.run_everywhere(request, *now),

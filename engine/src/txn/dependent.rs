@@ -225,8 +225,13 @@ impl Executor {
         self.propagate_records(records, now)
     }
 
-    /// Passes stored records on to the WAL, the quotas and replicas.
+    /// Passes stored records on to the change index, the WAL, the quotas and replicas.
     pub(super) fn propagate_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
+        records.iter().for_each(|record| self.shard.capture_key(record.db, &record.key));
+        self.indexed(now, |executor| executor.log_records(records, now))
+    }
+
+    fn log_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
         let logged: Vec<&Replacement> = records.iter().filter(|record| self.logs(record.db)).collect();
         let (Executor { shard, journal, quotas, .. }, mut until) = (&mut *self, Lsn(0));
         for (nth, Replacement { db, key, record, .. }) in logged.iter().enumerate() {

@@ -106,6 +106,8 @@ impl TransferredShard {
         std::mem::swap(&mut self.transcript, &mut executor.journal);
         std::mem::swap(&mut self.effects, &mut executor.effects);
         executor.quotas.toggle_other_shard();
+        // The shard's owner may have adopted a link or sink before this core.
+        executor.quotas.set_rules(executor.quotas.rule_writes() || executor.shard.tracks_changes());
     }
 }
 

@@ -39,6 +39,8 @@ pub struct Properties {
     pub(crate) ignores_old_value: Condition,
     /// Whether a request may need the values of its keys. If so, it waits until those on disk are read.
     pub(crate) uses_value: Condition,
+    /// Whether a request stores a whole value, although it may read the previous one.
+    pub(crate) replaces_value: Condition,
     /// Whether a request writes only if its key does not exist.
     pub(crate) requires_absence: Condition,
     pub(super) padded_bytes: fn(Args<'_>) -> u64,
@@ -68,6 +70,7 @@ impl Properties {
         overwritten_ranges: |_| None,
         ignores_old_value: |_| false,
         uses_value: |_| true,
+        replaces_value: |_| false,
         requires_absence: |_| false,
         padded_bytes: |_| 0,
         is_secret: |_, _| false,
@@ -140,6 +143,8 @@ pub enum Attribute {
     Persists,
     /// Deletes a search index, and with `DD` also its documents.
     DropsIndex,
+    /// Allowed on a counter that regions share.
+    ForCounters,
 }
 
 /// The part that a command plays in a protocol that spans subsystems, such as transactions or replication. Aliases share an action.
@@ -198,6 +203,8 @@ pub enum Action {
     ReplicaConfig,
     /// Sets or removes this server's primary.
     ReplicaOf,
+    /// Reads the keys of the sink that it names.
+    ReadSink,
 }
 
 /// How the first argument identifies the code to run.

@@ -5,6 +5,7 @@
 
 mod arguments;
 mod bits;
+mod changes;
 mod cluster;
 mod connection;
 mod geo;
@@ -47,6 +48,7 @@ const GROUPS: &[Group] = &[
     keys::GROUP,
     lists::GROUP,
     namespaces::GROUP,
+    changes::GROUP,
     pubsub::GROUP,
     replica_set::GROUP,
     scripting::GROUP,

@@ -36,6 +36,8 @@ const SAMPLE_ATTEMPTS: usize = 4;
 const KEYS_WITHOUT_REPEATS: usize = 1 << 14;
 /// The number of candidates kept from earlier samples.
 const POOL: usize = 16;
+/// Random keys that are tried before all count as pinned by the change index.
+const PINNED_DRAWS_MAX: usize = 128;
 
 /// The best candidates so far.
 #[derive(Clone, Debug, Default)]
@@ -136,17 +138,30 @@ impl Shard {
     /// The best candidate of all databases by the shard's policy, or of `only_db` by its own.
     #[inline(always)]
     pub(super) fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
-        match only_db {
-            None => self.victim_from_pool(None, self.eviction, now),
-            Some(db) => self.victim_in_db(db, now),
+        if only_db.is_none() && !self.tracks_changes() {
+            self.victim_from_pool(None, self.eviction, now)
+        } else {
+            self.restricted_victim(only_db, now)
         }
     }
 
-    fn victim_in_db(&mut self, db: Db, now: u64) -> Option<Victim> {
+    /// Skips the keys that the change index needs. If the policy keeps choosing those, it takes any other.
+    fn restricted_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
         // The shard-wide pool does not apply to a single database.
-        let pool = std::mem::take(&mut self.pool);
-        let victim = self.victim_from_pool(Some(db), self.eviction_of(db), now);
-        self.pool = pool;
+        let pool = only_db.map(|_| std::mem::take(&mut self.pool));
+        let policy = only_db.map_or(self.eviction, |db| self.eviction_of(db));
+        let random = if policy.spares_lasting() { Eviction::VolatileRandom } else { Eviction::AllKeysRandom };
+        let mut victim = None;
+        for eviction in std::iter::repeat_n(policy, POOL).chain(std::iter::repeat_n(random, PINNED_DRAWS_MAX)) {
+            victim = self.victim_from_pool(only_db, eviction, now);
+            let Some(Victim { db, entry, .. }) = victim else { break };
+            let key = self.tracks_changes().then(|| self.raw_record(entry.handle).key().to_vec());
+            if !key.is_some_and(|key| self.is_pinned(db, &key, now)) {
+                break;
+            }
+            victim = None;
+        }
+        pool.into_iter().for_each(|pool| self.pool = pool);
         victim
     }
 

@@ -23,6 +23,11 @@ static TAGS: LazyLock<Vec<u16>> = LazyLock::new(|| {
     tags
 });
 
+/// A hash tag that selects a partition. This is part of the disk format.
+pub(crate) fn tag_of(partition: PartitionId) -> u16 {
+    TAGS[usize::from(partition.0)]
+}
+
 /// The number of each namespace's own stores. Clones share the values.
 #[derive(Clone)]
 pub struct StoreCounts(Arc<[AtomicU8]>);

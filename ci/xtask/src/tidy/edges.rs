@@ -88,6 +88,11 @@ const MEMBERS: &[Member] = &[
     },
     Member { name: "upstream", folder: "engine/upstream/", may_name: &[free("client"), free("shards")] },
     Member {
+        name: "regions",
+        folder: "engine/regions/",
+        may_name: &[free("base"), free("config"), free("persistence"), free("telemetry"), free("replication"), free("shards")],
+    },
+    Member {
         name: "tools",
         folder: "tools/",
         may_name: &[
@@ -116,6 +121,7 @@ const MEMBERS: &[Member] = &[
             free("upstream"),
             free("netio"),
             free("shards"),
+            free("regions"),
             free("scripts"),
             free("search"),
             free("client"),

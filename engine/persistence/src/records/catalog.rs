@@ -1,10 +1,11 @@
-//! The index definitions, aliases, synonyms, dictionaries and numbers of state machine stores, which all cores share and which are
-//! persisted as system records.
+//! The index definitions, aliases, synonyms, dictionaries, numbers of state machine stores, links and sinks, which all cores share and
+//! which are persisted as system records.
 
 use crate::records::SystemRecordError;
 use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
 use search::{Error, Lexicon, Schema};
 use shards::Db;
+use shards::change_index::{Definition, Definitions, Sink};
 use shards::number::parse_u64;
 use shards::stores::{STORES_MAX, StoreCounts};
 use shards::system::Records;
@@ -20,6 +21,8 @@ const ALIAS_PREFIX: &[u8] = b"index/alias/";
 const LEXICON_PREFIX: &[u8] = b"index/words/";
 /// The start of the record of a namespace's number of state machine stores.
 pub(crate) const STORES_PREFIX: &[u8] = b"machine-stores/";
+/// The start of the record of a namespace's links, counters and sinks.
+pub(crate) const CHANGES_PREFIX: &[u8] = b"changes/";
 /// Aliases in one namespace.
 const ALIASES_MAX: usize = 256;
 
@@ -30,6 +33,7 @@ pub struct Catalog {
     aliases: BTreeMap<(Db, Vec<u8>), Vec<u8>>,
     lexicons: BTreeMap<(Db, Vec<u8>), Arc<Lexicon>>,
     store_counts: BTreeMap<Db, u8>,
+    changes: Definitions,
 }
 
 /// Clients match these words.
@@ -117,7 +121,23 @@ impl Catalog {
         Some(*self.store_counts.entry(db).or_insert(count as u8))
     }
 
+    /// The links, counters and sinks. A namespace keeps an empty definition, which supersedes the copies in its change index.
+    pub fn changes(&self) -> &Definitions {
+        &self.changes
+    }
+
+    pub fn sink(&self, db: Db, name: &[u8]) -> Option<&Sink> {
+        self.changes.get(&db)?.sink(name)
+    }
+
+    pub fn edit_changes(&mut self, db: Db, edit: impl FnOnce(&Definition) -> Result<Definition, String>) -> Result<(), String> {
+        edit(&self.changes.get(&db).cloned().unwrap_or_default()).map(|next| _ = self.changes.insert(db, Arc::new(next)))
+    }
+
     pub fn clear(&mut self, db: Db) {
+        if let Some(definition) = self.changes.get_mut(&db).filter(|definition| !definition.is_empty()) {
+            *definition = Arc::new(definition.cleared());
+        }
         self.store_counts.remove(&db);
         self.lexicons.retain(|(other, _), _| *other != db);
         self.indexes.retain(|(other, _), _| *other != db);
@@ -133,7 +153,12 @@ impl Catalog {
         let lexicons = self.lexicons.iter().map(move |(key, lexicon)| record(LEXICON_PREFIX, key, &lexicon.encode()));
         let stores =
             self.store_counts.iter().map(|(db, count)| ([STORES_PREFIX, db.0.to_string().as_bytes()].concat(), count.to_string().into()));
-        indexes.chain(stores).chain(lexicons).chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
+        let changes = self.changes.iter().map(|(db, changes)| ([CHANGES_PREFIX, db.0.to_string().as_bytes()].concat(), changes.encode()));
+        indexes
+            .chain(stores)
+            .chain(changes)
+            .chain(lexicons)
+            .chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }
 
     /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.
@@ -158,6 +183,11 @@ impl Catalog {
         for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(STORES_PREFIX)) {
             let added = parse_u64(&record[STORES_PREFIX.len()..]).and_then(|db| catalog.add_stores(Db(db.try_into().ok()?), &value[1..]));
             added.ok_or_else(|| SystemRecordError::Invalid(record.clone(), "invalid database or number of stores".into()))?;
+        }
+        for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(CHANGES_PREFIX)) {
+            let db = parse_u64(&record[CHANGES_PREFIX.len()..]).and_then(|db| db.try_into().ok());
+            let (db, definition) = db.zip(Definition::decode(&value[1..])).ok_or_else(|| SystemRecordError::Version(record.clone()))?;
+            catalog.changes.insert(Db(db), Arc::new(definition));
         }
         Ok(catalog)
     }

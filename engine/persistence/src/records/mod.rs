@@ -10,6 +10,7 @@
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `index/alias/NUMBER/NAME` | The name of the index that this alias stands for |
 //! | `machine-stores/NUMBER` | How many stores that namespace has for its state machines |
+//! | `changes/NUMBER` | That namespace's links, counters and sinks, in the binary form of `shards::change_index` |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
 //! | `feature-level` | One byte, in format version 2; see `level` |
 //! | `cluster/...` | The [map](cluster_map) of a sharded cluster |
@@ -69,7 +70,7 @@ pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
             None if name.starts_with(SETTING) || name.starts_with(cluster_map::RECORDS) => None,
             None if name.starts_with(catalog::RECORD_PREFIX) || name == cluster_map::PINS_RECORD => None,
-            None if name.starts_with(catalog::STORES_PREFIX) => None,
+            None if name.starts_with(catalog::STORES_PREFIX) || name.starts_with(catalog::CHANGES_PREFIX) => None,
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }

@@ -93,6 +93,8 @@ enum Command {
     Status(Box<terminal::status::StatusOptions>),
     /// Inspect and change a replica set or sharded cluster.
     Cluster(Box<terminal::cluster::ClusterOptions>),
+    /// Link a namespace with clusters in other regions, so that all of them accept writes.
+    Region(Box<terminal::region::RegionOptions>),
     /// Monitor cores, commands, slow requests, clients and memory.
     Top(Box<terminal::top::TopOptions>),
     /// Diagnose a server and its host, and suggest fixes.
@@ -197,6 +199,7 @@ fn main() -> ExitCode {
             run_server(*args, daemon_child)
         }
         Command::Cluster(options) => terminal::cluster::run(*options),
+        Command::Region(options) => terminal::region::run(*options),
         Command::Config(options) => config_command::run(options),
         Command::Demo(options) => demo::run(options),
         Command::Cli(options) => terminal::cli::run(*options),

@@ -58,6 +58,7 @@ impl<K: Kernel> Core<K> {
             .or_else(|| rules.state_error())
             .or_else(|| rules.durability_error())
             .or_else(|| rules.route_error())
+            .or_else(|| rules.merge_error())
             .or_else(|| rules.capacity_error());
         error.map_or(Admission::Run, Admission::Reject)
     }
@@ -183,6 +184,12 @@ impl<K: Kernel> Rules<'_, K> {
             }
             _ => None,
         }
+    }
+
+    /// Whether a link or sink can carry the write. Its shard checks that too, but too late to refuse a whole transaction.
+    fn merge_error(&self) -> Option<Vec<u8>> {
+        let definitions = Some(self.core.regions.definitions()).filter(|all| !all.is_empty() && self.command.flags.has(Flags::WRITE))?;
+        shards::change_index::refusal(definitions, self.command, self.request.args(), self.request.db)
     }
 
     /// The shard's rules, for work that no single shard will check.

@@ -48,6 +48,9 @@ impl<K: Kernel> Core<K> {
                 core.moves.on_map_changed();
             }
         };
+        if owns_system_records && self.regions.must_listen() {
+            regions::accept(self.shared.clone(), self.placement);
+        }
         if self.member.is_following() {
             self.groups.abandon();
         }
@@ -59,6 +62,9 @@ impl<K: Kernel> Core<K> {
         if self.groups.has_queued() && self.member.has_lease(&self.shared.replica_set, self.now.monotonic) {
             self.groups.take_queued().into_iter().for_each(|request| self.on_group_request(request));
             adopt_view(self);
+        }
+        if self.regions.has_readers() {
+            self.with_regions(|regions| regions.send());
         }
         if owns_system_records && self.groups.is_in_cluster() {
             let term = self.member.term();
@@ -79,6 +85,9 @@ impl<K: Kernel> Core<K> {
         }
         if request.service == moves::SERVICE {
             return self.on_move_request(request);
+        }
+        if request.service == regions::SERVICE {
+            return self.with_regions(|regions| regions.answer(request));
         }
         let capacity = self.shared.spill.add_to((self.shared.memory_bytes(), self.executor.settings.memory_bytes_max));
         let next = self.placement.partitions_of(self.id).end;

@@ -9,6 +9,7 @@ mod moves;
 mod namespaces;
 mod psync;
 mod pubsub;
+pub(super) mod regions;
 mod replica_set;
 mod scripting;
 pub(crate) mod spill;

@@ -118,7 +118,12 @@ impl<K: Kernel> Core<K> {
         if let Some(clock_ms) = import.clock_ms.filter(|_| fits.is_ok()) {
             self.raise_clock(clock_ms);
         }
+        let version = self.executor.shard.partitions().version();
         self.with_moves(|moves| moves.import(import, fits, responder));
+        if self.executor.shard.partitions().version() != version {
+            // The partition may bring a link or sink that this group has yet to copy.
+            self.limit_namespaces();
+        }
     }
 
     /// Whether this core admits requests for a partition while its node leads.

@@ -67,14 +67,17 @@ fn erase_cold_data(Executor { shard, journal, depends, .. }: &mut Executor, db: 
 }
 
 impl<K: Kernel> Core<K> {
-    /// Applies the current namespace limits.
+    /// Applies the current namespace limits, links and sinks.
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
         let is_replica = self.member.is_replica(&self.executor.settings);
         let tenants = self.clients.totals().tenants;
         let clients = |db: Db| tenants.get(usize::from(db.0)).map_or(0, |count| *count as u64);
         let free = self.executor.quotas.configure(&settings.namespaces.quotas(is_replica), clients);
-        self.executor.quotas.set_rules(!is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
+        self.executor.shard.define_changes((!is_replica).then_some(self.shared.catalog.get().changes()), self.now.wall.0);
+        self.regions.define(&self.executor.shard, &*self.shared, self.id.0);
+        let has_rules = !is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes());
+        self.executor.quotas.set_rules(has_rules || self.executor.shard.tracks_changes());
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
         self.executor.quotas.share(&mut self.executor.shard, 0, self.now.wall.0);
         self.update_memory_pressure(true);

@@ -21,7 +21,6 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::wal::buffer::WalBuffer;
 use scripts::Run;
-use shards::Shard;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
 
@@ -116,14 +115,14 @@ impl Transactions {
 impl Executor {
     /// See [`Undo::prepare`]. Always true for a transaction that is never rolled back.
     pub(crate) fn prepare_undo(&mut self, undo: &mut Option<Undo>, shards: &mut [CoreShard], request: &Request, now: u64) -> bool {
-        undo.as_mut().is_none_or(|undo| self.with_own_shard(shards, |shard| undo.prepare(shard, request, now)))
+        undo.as_mut().is_none_or(|undo| self.with_own_shard(shards, |executor| undo.prepare(&mut executor.shard, request, now)))
     }
 
     /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the transaction was suspended.
-    fn with_own_shard<R>(&mut self, transferred_shards: &mut [CoreShard], access: impl FnOnce(&mut Shard) -> R) -> R {
+    fn with_own_shard<R>(&mut self, transferred_shards: &mut [CoreShard], access: impl FnOnce(&mut Executor) -> R) -> R {
         match transferred_shards.first_mut() {
-            None => access(&mut self.shard),
-            Some((_, transferred)) => transferred.with(self, |executor| access(&mut executor.shard)),
+            None => access(self),
+            Some((_, transferred)) => transferred.with(self, access),
         }
     }
 }
@@ -288,7 +287,8 @@ impl<K: Kernel> Core<K> {
             }
         }
         if let Some(undo) = progress.scope.undo.take() {
-            let monitored = self.executor.with_own_shard(&mut progress.transferred_shards, |shard| undo.commit(shard));
+            let commit = |executor: &mut Executor| executor.indexed(progress.now, |executor| undo.commit(&mut executor.shard));
+            let monitored = self.executor.with_own_shard(&mut progress.transferred_shards, commit);
             monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
         }
         for publication in std::mem::take(&mut progress.scope.publications) {

@@ -65,6 +65,24 @@ metrics! {
     MEMORY_EVICTS: Gauge "corewheel_memory_evicts" [] "1 if an eviction policy is enabled.";
     MEMORY_FULL: Gauge "corewheel_memory_full" [] "1 if maxmemory is reached and no key can be evicted.";
     MEMORY_FULL_NAMESPACES: Gauge "corewheel_memory_full_namespaces" [] "Namespaces at their memory quota with no key to evict.";
+    REGION_LINK_UP: Gauge "corewheel_region_link_up" [namespace, region]
+        "1 if the region accepts this group's changes. Only leaders report links.";
+    REGION_LAG_SECONDS: Gauge "corewheel_region_lag_seconds" [namespace, region]
+        "Age of the oldest change that the region has not acknowledged.";
+    REGION_PENDING_CHANGES: Gauge "corewheel_region_pending_changes" [namespace, region]
+        "Changed keys that the region has not acknowledged.";
+    REGION_SENT_CHANGES_TOTAL: Counter "corewheel_region_sent_changes_total" [namespace, region]
+        "Values and deletes sent to the region.";
+    REGION_SENT_BYTES_TOTAL: Counter "corewheel_region_sent_bytes_total" [namespace, region]
+        "Compressed bytes sent to the region.";
+    REGION_RECEIVED_CHANGES_TOTAL: Counter "corewheel_region_received_changes_total" [namespace, region]
+        "Values and deletes received.";
+    REGION_CONFLICTS_TOTAL: Counter "corewheel_region_conflicts_total" [namespace, region]
+        "Writes received for a key that was written here concurrently.";
+    REGION_OVERSIZED_VALUES_TOTAL: Counter "corewheel_region_oversized_values_total" [namespace, region]
+        "Values above 64 MiB, which are not sent.";
+    SINK_LAG_SECONDS: Gauge "corewheel_sink_lag_seconds" [namespace, sink] "Age of the oldest change that the sink has not acknowledged.";
+    SINK_PENDING_CHANGES: Gauge "corewheel_sink_pending_changes" [namespace, sink] "Changed keys that the sink has not acknowledged.";
     SPILL_CAPACITY_BYTES: Gauge "corewheel_spill_capacity_bytes" [] "What cold data may take of disk-limit. Absent without that setting.";
     SPILL_LIVE_BYTES: Gauge "corewheel_spill_live_bytes" [] "Cold data on disk.";
     SPILL_FILE_BYTES: Gauge "corewheel_spill_file_bytes" [] "Size of the spill files, including space that compaction has yet to free.";

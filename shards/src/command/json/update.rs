@@ -30,8 +30,8 @@ fn update<'v, T>(
 pub(in crate::command) fn del(shard: &mut Shard, call: &mut Call<'_, '_>) -> Outcome {
     let path = path_at(call, 2, 3)?;
     let removed = match open(shard, call)? {
+        _ if path.is_root() => usize::from(shard.delete(call.db, &call.key, call.now)),
         None => 0,
-        Some(_) if path.is_root() => usize::from(shard.delete(call.db, &call.key, call.now)),
         Some((handle, root)) => {
             let mut plan = Plan::new(root);
             path.select(root, &mut Budget::default())?.into_iter().for_each(|value| plan.remove(value));

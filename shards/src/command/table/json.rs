@@ -73,6 +73,7 @@ const COMMANDS: &[Row] = &[
         .says("key [path]", "Counts the members of the JSON objects at a path."),
     reads("json.resp", -2, handler!(read::resp)).says("key [path]", "Returns the JSON values at a path as nested RESP arrays."),
     writes("json.set", -4, handler!(set::set), GROWS, UPDATE)
+        .replaces_value(|args| matches!(args.get(2), b"$" | b"."))
         .says("key path value [NX | XX] [FPHA type]", "Stores a JSON document, or sets the values at a path."),
     writes("json.strappend", -3, handler!(update::strappend), GROWS, INSERT)
         .says("key [path] value", "Appends to the JSON strings at a path."),

@@ -264,6 +264,7 @@ const fn expire_key(name: &'static str, arity: i16, handler: Handler) -> Row {
     Row::new(name, arity, handler)
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .key(1, UPDATE)
+        .attributes(&[Attribute::ForCounters])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .uses_value(|_| false)
 }

@@ -103,6 +103,7 @@ impl Row {
         overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>;
         ignores_old_value: Condition;
         uses_value: Condition;
+        replaces_value: Condition;
         requires_absence: Condition;
         padded_bytes: fn(Args<'_>) -> u64;
         is_secret: fn(Args<'_>, usize) -> bool;

@@ -71,6 +71,7 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .says("key start end", "Reads an inclusive byte range of a string."),
     Row::new("getset", 3, Shard(strings::getset))
+        .replaces_value(|_| true)
         .about("1.0.0", "O(1)")
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
@@ -147,6 +148,7 @@ const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
     Row::new("set", -3, Shard(strings::set))
+        .replaces_value(|_| true)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update, KeyAccess::VariableFlags])
@@ -202,6 +204,7 @@ const fn increment(name: &'static str, arity: i16, handler: Handler) -> Row {
     Row::new(name, arity, handler)
         .flags(FAST_WRITE_DENYOOM)
         .key(1, READ_UPDATE)
+        .attributes(&[Attribute::ForCounters])
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
 }
 

@@ -36,6 +36,12 @@ impl WalBuffer {
         self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
     }
 
+    /// Starts a group unless one is open. Returns whether the caller must end it.
+    #[doc(hidden)]
+    pub fn join_group(&mut self) -> bool {
+        self.group.is_none().then(|| self.begin_group()).is_some()
+    }
+
     /// Appends a system record, or its deletion, to the open group. It is logged at every durability level.
     pub fn store_system_record(&mut self, name: &[u8], value: Option<&[u8]>, now: u64) {
         self.append(SYSTEM_PARTITION.0, SYSTEM_DB, now, Body::Store { key: name, record: value }, false);

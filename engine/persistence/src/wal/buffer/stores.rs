@@ -3,7 +3,7 @@
 use super::WalBuffer;
 use config::durability::Level;
 use shards::partitions::{Change, PARTITIONS_DB};
-use shards::stores::partition_of;
+use shards::stores::{StoreId, partition_of};
 use shards::wal::{Body, Entry, PARTITION_ALL};
 use shards::{Db, PartitionId, Shard};
 
@@ -23,11 +23,15 @@ impl WalBuffer {
 
     /// Appends one entry for each transaction of the shard's last store operation.
     pub fn record_stores(&mut self, shard: &Shard, now: u64) {
-        for (id, effects) in shard.stores().effects() {
-            if self.is_on() && self.policy.level(Db(id.db)) != Level::None {
-                self.append(partition_of(id).0, Db(id.db), now, Body::StoreChange { name: &id.name, effects }, false);
-                self.close_if_large();
-            }
+        shard.stores().effects().iter().for_each(|(id, effects)| self.record_store(id, partition_of(id), effects, now));
+    }
+
+    /// Appends one transaction of a store.
+    #[doc(hidden)]
+    pub fn record_store(&mut self, id: &StoreId, partition: PartitionId, effects: &[u8], now: u64) {
+        if self.is_on() && self.policy.level(Db(id.db)) != Level::None {
+            self.append(partition.0, Db(id.db), now, Body::StoreChange { name: &id.name, effects }, false);
+            self.close_if_large();
         }
     }
 }

@@ -1,0 +1,109 @@
+//! Adds writes to the [change index](shards::change_index), and logs what it changes.
+
+use super::Executor;
+use base::request::Job;
+use config::durability::Level;
+use config::settings::Settings;
+use regions::Host;
+use shards::change_index::{Logged, Page};
+use shards::command::{Call, Command, Spread};
+use shards::events::{Classes, Event};
+use shards::{Db, Full, Kind, Shard};
+
+impl Executor {
+    /// [`Executor::perform`] for a write on a shard that may have a change index.
+    pub(crate) fn perform_indexed(
+        &mut self,
+        job: &Job<'_>,
+        command: &Command,
+        handler: fn(&mut Shard, &mut Call<'_, '_>),
+        out: &mut Vec<u8>,
+    ) {
+        self.indexed(job.now, |executor| {
+            let from = out.len();
+            executor.perform(job, command, handler, out);
+            if command.spread == Spread::Everywhere && !out[from..].starts_with(b"-") {
+                executor.shard.capture_databases(command, job.args, job.db, job.now);
+            }
+        });
+    }
+
+    /// Runs a write that logs itself, and logs its rows of the index in the same atomic group.
+    pub(crate) fn indexed<R>(&mut self, now: u64, write: impl FnOnce(&mut Executor) -> R) -> R {
+        if !self.shard.tracks_changes() {
+            return write(self);
+        }
+        let has_begun = self.journal.join_group();
+        self.shard.begin_capture();
+        let result = write(self);
+        self.shard.end_capture(now);
+        self.log_changes(now);
+        if has_begun {
+            self.journal.end_group();
+        }
+        result
+    }
+}
+
+impl Host for Executor {
+    fn shard(&mut self) -> &mut Shard {
+        &mut self.shard
+    }
+
+    fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    fn is_locked(&self, db: Db, page: &Page<'_>) -> bool {
+        !self.holds.is_empty() && page.keys().any(|(key, _)| self.holds.is_held_whole() || self.holds.is_held(db, key))
+    }
+
+    fn make_room(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool {
+        let has_quota = self.settings.namespaces.get(db).is_some_and(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0);
+        let mut has_room = true;
+        if has_quota || self.shard.is_over_budget() {
+            // A call evicts for about one key.
+            for (key, _) in page.keys().filter(|(_, has_value)| *has_value) {
+                let is_new = self.shard.peek_metadata(db, &self.shard.key(key), now).is_none();
+                has_room = has_room
+                    && self.quotas.make_room(&mut self.shard, db, is_new.into(), now) != Err(Full::Keys)
+                    && self.namespace_reserve_error(db, None, now).is_none()
+                    && !self.lacks_reserve(now);
+            }
+            self.tell_removed(now);
+        }
+        has_room
+    }
+
+    fn log_changes(&mut self, now: u64) {
+        self.tell_removed(now);
+        let Executor { shard, journal, effects, notices, .. } = self;
+        let (has_begun, mut has_large_values) = (journal.join_group(), None);
+        shard.drain_change_log(|shard, logged| match logged {
+            Logged::Store(id, partition, changes) => journal.record_store(id, partition, changes, now),
+            Logged::Key(db, key) => {
+                if journal.is_on() && journal.ladder().level(db) != Level::None {
+                    journal.store(db, &key, shard.export(db, &key, now).as_deref(), now, false);
+                }
+                if effects.is_on() {
+                    effects.record_keys(shard, &[(db, key.bytes)], now);
+                }
+                if notices.is_on() {
+                    let (class, name) = match shard.peek_metadata(db, &key, now).map(|found| found.kind) {
+                        Some(Kind::String) => (Classes::STRING, "set"),
+                        Some(_) => (Classes::GENERIC, "restore"),
+                        None => (Classes::GENERIC, "del"),
+                    };
+                    notices.push(Event { class, name, db, key: key.bytes });
+                }
+                has_large_values = shard.has_larges().then_some(db);
+            }
+        });
+        if has_begun {
+            journal.end_group();
+        }
+        if let Some(db) = has_large_values {
+            self.quotas.note_moved(shard, |other| other == db);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Connects links between regions, and sinks, to the event loop.
+
+use crate::mesh::scatter_gather::ShardResponse;
+use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
+use base::request::Request;
+use netio::Kernel;
+use persistence::records::cluster_map::View;
+use regions::status::Reports;
+use regions::{Context, Node};
+use replication::{Encoding, Handle};
+use shards::PartitionId;
+use std::sync::Arc;
+
+impl<K: Kernel> Core<K> {
+    /// Lends the links their context, and sends their replies.
+    #[inline(never)]
+    pub(crate) fn with_regions<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
+        let (may_write, is_member) = (self.may_write_stores() && !self.groups.awaits_map(), self.member.is_member());
+        let partitions = self.placement.partitions_of(self.id);
+        let mut context = Context {
+            worker: &mut self.regions,
+            host: &mut self.executor,
+            node: self.shared.clone(),
+            core: self.id.0,
+            partitions: partitions.clone(),
+            is_served: &|id: PartitionId| may_write && partitions.contains(&id.0) && (!is_member || self.moves.serves_partition(id)),
+            term: is_member.then(|| self.member.term()),
+            now_ms: self.now.wall.0,
+            now_ns: self.now.monotonic.0,
+            replies: Vec::new(),
+        };
+        let result = step(&mut context);
+        for (responder, reply) in context.replies {
+            self.with_groups(|groups| groups.respond_when_committed(responder, reply));
+        }
+        self.run_key_hooks();
+        result
+    }
+}
+
+/// One core's part of `SINK READ`, whose only argument here is the cursor.
+pub(crate) fn read_sink(cx: &mut Context<'_>, request: &Request) -> ShardResponse {
+    let page = cx.host.shard().read_sink(request.db, request.args().get(0), cx.is_served, cx.now_ms);
+    cx.host.log_changes(cx.now_ms);
+    ShardResponse::Reply { bytes: page.unwrap_or_default().encode(Vec::new()), keys: 0 }
+}
+
+impl Node for SharedState {
+    fn raft(&self) -> &Handle {
+        self.replica_set.raft()
+    }
+
+    fn view(&self) -> Option<Arc<View>> {
+        self.groups.view()
+    }
+
+    fn reports(&self) -> &Reports {
+        &self.region_reports
+    }
+}

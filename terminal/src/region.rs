@@ -1,0 +1,170 @@
+//! `corewheel region`: manages active-active links through the `REGION` commands.
+
+use crate::cluster::{cell, items, table};
+use crate::coordination::failover::FailoverLink;
+use crate::link::WaitPolicy;
+use crate::target::TargetOptions;
+use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+const EXAMPLES: &str = "Examples:
+  corewheel region link 10.2.0.1:7379 --namespace sessions --counter hits:
+  corewheel region status -o json
+  corewheel region unlink us-east --namespace sessions
+
+Connect to any node, and run `link` in both clusters. They need the same peer secret or peer CA.
+Exit status: 0 success, 1 refused or a link is expelled, 2 usage error, 6 connection failed.";
+
+/// Link a namespace with clusters in other regions, so that all of them accept writes.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct RegionOptions {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Exchange a namespace's keys with another cluster, or change the link to it
+    Link(LinkOptions),
+    /// Show each link's state, lag and conflicts
+    Status {
+        /// Output format
+        #[arg(long, short, value_enum, default_value_t = Output::Text)]
+        output: Output,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Remove a link. The keys stay
+    Unlink {
+        /// The other region's name or peer address
+        region: String,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Args)]
+struct LinkOptions {
+    /// The peer address of a node in the other cluster, or several separated by commas
+    peer_address: String,
+    /// Add up the increments of the keys with this prefix, in place of last-write-wins. Repeat for more; all regions need the same
+    #[arg(long, value_name = "PREFIX")]
+    counter: Vec<String>,
+    /// Stop retaining changes for a region that has acknowledged none for this long [default: 86400]
+    #[arg(long, value_name = "SECONDS")]
+    expel_after: Option<u64>,
+    /// Link a namespace that has SQL tables, versioned keys, locks, jobs or state machines, which become read-only
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Args)]
+#[command(disable_help_flag = true)]
+struct Common {
+    /// The namespace's name or number [default: 0, or all for `status`]
+    #[arg(long, conflicts_with = "db")]
+    namespace: Option<String>,
+    #[command(flatten)]
+    target: TargetOptions,
+}
+
+/// Runs the command and returns its exit status.
+pub fn run(options: RegionOptions) -> ExitCode {
+    ended(match options.action {
+        Action::Link(options) => link(&options),
+        Action::Status { output, common } => status(&common, output),
+        Action::Unlink { region, common } => common.connect().and_then(|(mut server, _)| {
+            server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
+            println!("Unlinked {region}. Unlink there too, or it retains its changes until it expels this region.");
+            Ok(0)
+        }),
+    })
+}
+
+impl Common {
+    /// Also returns whether the user chose a namespace.
+    fn connect(&self) -> Result<(FailoverLink, bool), ToolError> {
+        let ((endpoint, mut login), policy) = (self.target.resolve()?, WaitPolicy { timeout: Some(TIMEOUT), ..WaitPolicy::default() });
+        if let Some(name) = &self.namespace {
+            let info =
+                FailoverLink::open(endpoint.clone(), login.clone(), policy.clone())?.call(&[b"NAMESPACE", b"INFO", name.as_bytes()])?;
+            let number = reply::field(&info, "number").and_then(reply::number);
+            login.db = number.ok_or_else(|| ToolError::Refused(format!("invalid reply from {endpoint}")))? as u32;
+        }
+        let is_chosen = self.namespace.is_some() || login.db != 0;
+        Ok((FailoverLink::open(endpoint, login, policy)?, is_chosen))
+    }
+}
+
+fn ask(server: &mut FailoverLink, args: &[&str]) -> Result<String, ToolError> {
+    let args: Vec<&[u8]> = ["REGION"].iter().chain(args).map(|arg| arg.as_bytes()).collect();
+    Ok(reply::text(&server.call_within(&args, Duration::from_secs(5))?).unwrap_or_default())
+}
+
+fn ask_json(server: &mut FailoverLink, args: &[&str]) -> Result<Value, ToolError> {
+    serde_json::from_str(&ask(server, args)?).map_err(|error| ToolError::Refused(format!("invalid reply: {error}")))
+}
+
+fn link(options: &LinkOptions) -> Result<u8, ToolError> {
+    let ((mut server, _), mut addresses) = (options.common.connect()?, Vec::from_iter(options.peer_address.split(',').map(str::to_owned)));
+    let mut probe = |address: &String| ask_json(&mut server, &["PROBE", address]);
+    let other = probe(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|address| probe(address).ok()).ok_or(error))?;
+    if other["has_services"] == true && !options.force {
+        let why = "this namespace has SQL tables, versioned keys, locks, jobs or state machines, which cannot merge between regions";
+        return Err(ToolError::Refused(format!("{why}; link another namespace, or pass --force to make them read-only")));
+    }
+    // First, so that no counter is exchanged as an ordinary key.
+    for prefix in &options.counter {
+        ask(&mut server, &["COUNTER", prefix])?;
+    }
+    addresses.extend(items(&other["addresses"]).iter().map(cell));
+    let (region, addresses, seconds) =
+        (cell(&other["region"]), addresses.join(","), options.expel_after.map(|seconds| seconds.to_string()));
+    let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
+    ask(&mut server, &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)))?;
+    println!("Linked to region {region}. Keys are exchanged once it has linked to this one; see `corewheel region status`.");
+    Ok(0)
+}
+
+fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
+    let (mut server, is_chosen) = common.connect()?;
+    let report = ask_json(&mut server, if is_chosen { &["STATUS"] } else { &["STATUS", "ALL"] })?;
+    match output {
+        Output::Text if items(&report).is_empty() => println!("There are no links, counters or sinks."),
+        Output::Text => print!("{}", reply::harmless(&Vec::from_iter(items(&report).iter().map(describe)).join("\n"))),
+        Output::Json => println!("{report:#}"),
+    }
+    let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
+    Ok(if links.any(|link| link["state"] == "expelled") { EXIT_WRONG } else { 0 })
+}
+
+fn describe(namespace: &Value) -> String {
+    let [counters, links, sinks] = ["counters", "links", "sinks"].map(|list| items(&namespace[list]));
+    let region = namespace["region"].as_str().map(|region| format!(" in region {region}")).unwrap_or_default();
+    let mut text = format!("Namespace {}{region}\n", cell(&namespace["namespace"]));
+    if !counters.is_empty() {
+        text += &format!("Counters: {}\n", Vec::from_iter(counters.iter().map(Value::to_string)).join(", "));
+    }
+    if !links.is_empty() {
+        let row = |link: &Value| ["region", "state", "lag_ms", "pending", "sent", "received", "conflicts"].map(|field| cell(&link[field]));
+        text += &table(["REGION", "STATE", "LAG MS", "PENDING", "SENT", "RECEIVED", "CONFLICTS"], links.iter().map(row));
+    }
+    if !sinks.is_empty() {
+        let row = |sink: &Value| ["name", "prefix", "lag_ms", "pending", "copying_partitions"].map(|field| cell(&sink[field]));
+        text += &table(["SINK", "PREFIX", "LAG MS", "PENDING", "PARTITIONS TO COPY"], sinks.iter().map(row));
+    }
+    for link in links {
+        let oversized = (link["oversized"] != 0).then(|| format!("{} values above 64 MiB were not sent", link["oversized"]));
+        let problems = link["error"].as_str().map(str::to_owned).into_iter().chain(oversized);
+        text.extend(problems.map(|problem| format!("Problem with {}: {problem}\n", cell(&link["region"]))));
+    }
+    text
+}
