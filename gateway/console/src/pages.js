@@ -3,6 +3,7 @@
 const modules = await Promise.all([
   import("./pages/overview.js"),
   import("./pages/cluster.js"),
+  import("./pages/regions.js"),
   import("./pages/data.js"),
   import("./pages/search.js"),
   import("./pages/coordination.js"),

@@ -332,7 +332,7 @@ test("administration", async () => {
   await page.reload();
 });
 
-test("cluster and backups", async (context) => {
+test("cluster, backups and regions", async (context) => {
   await open("/cluster");
   await see("not part of a replica set");
   await audit("standalone");
@@ -349,6 +349,18 @@ test("cluster and backups", async (context) => {
   await act("Verify");
   await see("The backup is intact");
   await audit("backups");
+
+  await open("/regions", cluster);
+  await see("No links or sinks");
+  // The link leads back to this cluster, so it stays down.
+  await cluster.call("REGION", "LINK", "east", JSON.parse(await cluster.call("REPLICASET", "STATUS")).members[0].peer_address);
+  await cluster.call("REGION", "COUNTER", "hits:");
+  await cluster.call("SINK", "CREATE", "archive", "<b>");
+  await cluster.call("MSET", "<b>1", "x", "<b>2", "y");
+  await see("this node is in region");
+  await row("down").getByRole("cell", { name: "2", exact: true }).waitFor();
+  await row("archive").getByText("<b>*").waitFor();
+  await audit("regions");
 });
 
 test("the partition map", async (context) => {
