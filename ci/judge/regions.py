@@ -11,15 +11,15 @@ from .replica_set import LOOPBACK, Node, ReplicaSet
 
 
 class Relay:
-    """Forwards connections to a node's peer port, and delays each direction by half of `round_trip_ms`."""
+    """Forwards connections to a node's peer port or to `port`, and delays each direction by half of `round_trip_ms`."""
 
-    def __init__(self, node: Node, round_trip_ms: float) -> None:
+    def __init__(self, node: Node, round_trip_ms: float, port: int | None = None) -> None:
         self.address = f"{LOOPBACK}:{node.spare_port}"
-        self.bytes_to_node = 0
+        self.bytes_to_node = self.bytes_from_node = 0
         # While this is clear, nothing is delivered.
         self.is_open = threading.Event()
         self.is_open.set()
-        self._target, self._delay_s = node.peer_port, round_trip_ms / 2000
+        self._target, self._delay_s = port or node.peer_port, round_trip_ms / 2000
         self._listener = socket.create_server((LOOPBACK, node.spare_port))
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -57,6 +57,7 @@ class Relay:
                 time.sleep(max(0, due - time.monotonic()))
                 self.is_open.wait()
                 self.bytes_to_node += len(data) * is_to_node
+                self.bytes_from_node += len(data) * (not is_to_node)
                 sink.sendall(data)
             sink.shutdown(socket.SHUT_RDWR)
 

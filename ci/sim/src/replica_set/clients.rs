@@ -22,6 +22,7 @@ pub(super) enum Mix {
     Reads,
     Everything,
     Sharded,
+    Regional,
     Idle,
 }
 
@@ -61,6 +62,9 @@ impl History {
         if mix == Mix::Sharded {
             return workload::choose(self, self.events, rng);
         }
+        if mix == Mix::Regional {
+            return super::sharding::regions::choose(self, self.events, rng);
+        }
         let (db, n, mut keys) = (u16::from(rng.one_in(5)), self.events, ["a", "b", "c", "d"]);
         rng.shuffle(&mut keys);
         let [x, y, z, _] = keys;
@@ -99,6 +103,10 @@ impl History {
             _ => (OPAQUE_DB, format!("ACL SETUSER {x} on ~{n}")),
         };
         (db, split(&line))
+    }
+
+    pub(super) fn operations(&self) -> &[Operation] {
+        &self.operations
     }
 
     pub(super) fn replies(&self) -> impl Iterator<Item = (&Operation, &str)> {
@@ -196,7 +204,7 @@ impl Session {
             if operation.args.last().is_some_and(|key| key == STORE_COUNTER) && reply.starts_with('[') {
                 reply = split(reply.trim_end_matches(']')).swap_remove(1);
             }
-            let mut refusals = REFUSALS.iter().chain(SHARDED_REFUSALS.iter().filter(|_| self.mix == Mix::Sharded));
+            let mut refusals = REFUSALS.iter().chain(SHARDED_REFUSALS.iter().filter(|_| matches!(self.mix, Mix::Sharded | Mix::Regional)));
             *due -= 1;
             if reply.starts_with('-') && refusals.any(|code| reply.contains(code)) {
                 operation.outcome = Outcome::Refused;

@@ -4,10 +4,12 @@
 //! each group must have equal digests, no copy may be left behind, and the clients' history must be linearizable.
 
 mod recovery;
+pub(super) mod regions;
 mod scaling;
 pub(super) mod workload;
 
 pub use recovery::{run_clock_reset, run_replacement};
+pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};
 
 use super::clients::{Mix, Session};

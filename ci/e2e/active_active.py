@@ -1,0 +1,252 @@
+"""Active-active links between clusters of real processes."""
+
+import contextlib
+import itertools
+import json
+import os
+import random
+import subprocess
+import sys
+import tempfile
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.regions import Relay
+from judge.replica_set import Refused, wait_for
+from judge.sharded import ShardedCluster, key_in
+
+BINARY = os.environ["COREWHEEL"]
+# Both directions together. The delay each way is 40 ms.
+ROUND_TRIP_MS = 80
+
+
+def status(cluster):
+    return json.loads(cluster.call("REGION", "STATUS", "ALL"))
+
+
+def links(cluster):
+    return [link for namespace in status(cluster) for link in namespace["links"]]
+
+
+def wait_idle(*clusters):
+    def is_idle():
+        if busy := [link for cluster in clusters for link in links(cluster) if (link["state"], link["pending"]) != ("up", 0)]:
+            raise Refused(busy)
+        return True
+
+    wait_for("idle links", is_idle)
+
+
+def contents(cluster):
+    found = {}
+    for group in cluster.groups.values():
+        with group.leader().client() as client:
+            keys = client.call("KEYS", "*")
+            replies = client.pipeline_raw([[command, key] for key in keys for command in ("DUMP", "PEXPIRETIME")])
+        found.update(zip(keys, zip(replies[::2], replies[1::2], strict=True), strict=True))
+    return found
+
+
+def converge(*clusters):
+    def are_equal():
+        first, *others = (set(contents(cluster).items()) for cluster in clusters)
+        if different := {key for other in others for key, _ in first ^ other}:
+            raise Refused(different)
+        return True
+
+    wait_for("equal keys", are_equal)
+    wait_idle(*clusters)
+
+
+class ActiveActive(unittest.TestCase):
+    def region(self, name, *flags, groups=1, nodes=1, secret="a secret of enough bytes"):
+        path = Path(self.enterContext(tempfile.TemporaryDirectory())) / "secret"
+        path.write_text(secret)
+        flags = ["--region", name, "--replica-set-name", name, "--peer-secret-file", str(path), "--durability", "batch", *flags]
+        return self.enterContext(ShardedCluster(BINARY, groups, nodes, flags=flags))
+
+    def relays(self, cluster):
+        return [self.enterContext(contextlib.closing(Relay(node, ROUND_TRIP_MS))) for node in cluster.live()]
+
+    def tool(self, cluster, *arguments, code=0) -> subprocess.CompletedProcess[str]:
+        result = cluster.cli("region", *arguments, node=cluster.live()[-1])
+        self.assertEqual(result.returncode, code, result)
+        return result
+
+    def link(self, one, other, *options):
+        for own, peer in ((one, other), (other, one)):
+            self.tool(own, "link", peer.first.leader().peer_address, *options)
+
+    def test_three_regions_converge_through_outages_failovers_and_moves(self):
+        regions = eu, us, asia = self.region("eu", groups=2), self.region("us", nodes=3), self.region("asia")
+        relays = {cluster: self.relays(cluster) for cluster in regions}
+        for index, cluster in enumerate(regions):
+            cluster.call("MSET", f"before:{index}", index, "before:all", index)
+        for own, peer in itertools.permutations(regions, 2):
+            self.tool(own, "link", ",".join(relay.address for relay in relays[peer]), "--counter", "hits:")
+        converge(*regions)
+        self.assertEqual(asia.call("DBSIZE"), 4)
+
+        stop, attempts, increments = threading.Event(), [], []
+        keys = [key_in(partition) for partition in range(0, 256, 5)]
+
+        def write(cluster):
+            rng = random.Random(regions.index(cluster))
+            while not stop.wait(0.01):
+                key, number = rng.choice(keys), rng.randrange(1, 2000)
+                command = rng.choice([("SET", key, number), ("SET", key, number, "PX", number), ("DEL", key), ("RPUSH", key, number)])
+                node = rng.choice(cluster.live())
+                with contextlib.suppress(OSError, resp.Closed, Refused):
+                    node.call(*command)
+                try:
+                    increments.append(node.call("INCR", "hits:all"))
+                except (OSError, resp.Closed):
+                    attempts.append(None)
+                except Refused:
+                    pass
+
+        def run_for_a_while():
+            count = len(increments)
+            wait_for("more writes", lambda: len(increments) > count + 100)
+
+        with ThreadPoolExecutor() as threads:
+            writers = [threads.submit(write, cluster) for cluster in regions]
+            try:
+                run_for_a_while()
+                for relay in itertools.chain(*relays.values()):
+                    relay.is_open.clear()
+                for cluster, value in zip(regions, ["first", "second", "last"], strict=True):
+                    cluster.call("SET", "contested", value)
+                    run_for_a_while()
+                us.call("DEL", "before:0")
+                eu.move_until(lambda: len(eu.partitions_of("g1")) > 5, "REBALANCE")
+                us.first.leader().kill()
+                self.assertTrue(all(link["pending"] and link["lag_ms"] for link in links(asia)))
+                for relay in itertools.chain(*relays.values()):
+                    relay.is_open.set()
+                eu.move_until(lambda: len(eu.partitions_of("g1")) > 15, "REBALANCE")
+                run_for_a_while()
+            finally:
+                stop.set()
+            for writer in writers:
+                writer.result()
+        converge(*regions)
+        self.assertEqual([eu.call("GET", key) for key in ("contested", "before:0")], [b"last", None])
+        self.assertIn(int(us.call("GET", "hits:all")) - len(increments), range(len(attempts) + 1))
+        self.assertGreater(sum(link["conflicts"] for cluster in regions for link in links(cluster)), 0)
+        metrics = asia.live()[0].http("GET", "/metrics")[1].decode()
+        for name in ("link_up", "lag_seconds", "conflicts_total"):
+            self.assertIn(f'corewheel_region_{name}{{namespace="0",region="eu"}}', metrics)
+        next(node for node in us.first.nodes if not node.running).start()
+        us.first.wait_healthy()
+        us.first.verify()
+
+    def test_every_kind_of_write_arrives_or_is_refused(self):
+        eu, us = self.region("eu"), self.region("us", "--notify-keyspace-events", "KA")
+        self.link(eu, us, "--counter", "hits:")
+        client, listener = (self.enterContext(cluster.live()[0].client()) for cluster in (eu, us))
+        listener.call("SUBSCRIBE", "__keyspace@0__:word")
+        near, far = key_in(1), key_in(254)
+        script = f"redis.call('incr','hits:{near}');redis.call('set',KEYS[1],1);redis.call('set','{far}',2)"
+        lines = f"""SET word v EX 999; HSETEX hash EX 999 FIELDS 1 f v; JSON.SET json $ {{"a":[1]}}; JSON.ARRAPPEND json $.a 2; PFADD hll a b
+            SETBIT bits 9 1; ZADD z 1 a 2 b; ZPOPMIN z; SADD s{near} 1 2 3; SMOVE s{near} s{far} 1; SUNIONSTORE u s{near} s{far}; SPOP u
+            RPUSH l{near} {" ".join(map(str, range(3000)))}; RENAME l{near} l{far}; LMOVE l{far} l{near} LEFT LEFT; COPY word c{far}
+            MSET a{near} 1 a{far} 2; MOVE a{far} 1; MULTI; SET m{near} 1; RENAME m{near} m{far}; INCRBY hits:m 5; EXEC; EVAL {script} 1 {near}
+            SET gone:1 v; NAMESPACE ERASE 0 gone:; SELECT 1; XADD stream * a b; SET in v; MOVE in 0; FLUSHDB; SELECT 0"""
+        for line in lines.replace("\n", "; ").split("; "):
+            self.assertNotIsInstance(client.call(*line.split()), resp.Error, line[:40])
+            wait_for(f"the effect of {line[:40]}", lambda: contents(eu) == contents(us))
+        self.assertEqual(us.call("MGET", f"hits:{near}", "hits:m", "in"), [b"1", b"5", b"v"])
+        self.assertEqual(listener.value()[2], b"set")
+
+        before = contents(eu)
+        refused = f"XADD s * a b; BLPOP l{far} 0; KV.PUT k v; FLUSHALL; SWAPDB 0 1; DEL hits:m; MSET {far} 9 hits:{near} 9"
+        for command in map(str.split, refused.split("; ")):
+            self.assertIn(f"{command[0]} cannot merge", client.call(*command))
+            self.assertIn(b"EXECABORT", client.pipeline_raw([["MULTI"], ["DEL", "word"], command, ["EXEC"]])[-1])
+        self.assertIn("XADD cannot merge", client.call("EVAL", "return redis.call('xadd', 's', '*', 'a', 'b')", 0))
+        self.assertIn("1 MiB", client.call("SET", "large", "x" * (2**20 + 1)))
+        self.assertEqual(contents(eu), before)
+
+        for cluster in (eu, us):
+            cluster.call("SET", f"last:{cluster is eu}", 1)
+            cluster.live()[0].kill()
+            cluster.first.nodes[0].start()
+        converge(eu, us)
+        self.tool(eu, "unlink", "us")
+        eu.call("REGION", "NOCOUNTERS")
+        eu.call("FLUSHALL")
+        wait_for("the cause", lambda: "it has no link to us" in self.tool(us, "status").stdout)
+        wait_for("the index to be freed", lambda: eu.call("NAMESPACE", "LIST") == [])
+        self.assertEqual(us.call("DBSIZE"), len(before) + 2)
+
+    def test_a_full_namespace_keeps_unsent_keys_and_spares_another_tenant(self):
+        eu, us = self.region("eu"), self.region("us")
+        eu.call("NAMESPACE", "CREATE", "cache", "DB", 1, "max-memory", "2mb", "eviction", "allkeys-lru")
+        us.call("NAMESPACE", "CREATE", "cache", "DB", 2, "max-memory", "1mb", "eviction", "noeviction")
+        self.link(eu, us, "--namespace", "cache")
+        wait_idle(eu, us)
+        here, there = (self.enterContext(cluster.live()[0].client()) for cluster in (eu, us))
+        here.call("SELECT", "cache")
+        there.call("SELECT", "cache")
+        written, numbers = [], itertools.count()
+
+        def fill():
+            keys = list(itertools.islice(numbers, 300))
+            replies = here.pipeline_raw([["SET", key, "x" * 2000] for key in keys])
+            written.extend(key for key, reply in zip(keys, replies, strict=True) if reply == b"+OK\r\n")
+            return replies[-1].startswith(b"-OOM") and "cannot evict" in str(links(eu)[0]["error"])
+
+        wait_for("both regions to be full", fill)
+        self.assertEqual([cluster.call("SET", "other", "tenant") for cluster in (eu, us)], [b"OK"] * 2)
+        us.call("NAMESPACE", "CONFIG", "cache", "max-memory", 0)
+        wait_for("every acknowledged key", lambda: there.call("EXISTS", *written) == len(written))
+        wait_idle(eu, us)
+        self.assertFalse(fill())
+        evicted = next(key for key in written if not here.call("EXISTS", key))
+        self.assertEqual(here.call("DEL", evicted), 0)
+        wait_for("the delete", lambda: not there.call("EXISTS", evicted))
+
+    def test_mistakes_are_explained_and_an_absent_region_is_expelled(self):
+        eu, us, stranger = self.region("eu"), self.region("us"), self.region("x", secret="another secret of enough bytes")
+        own, peer = eu.live()[0], us.live()[0]
+        eu.call("NAMESPACE", "CREATE", "only-here")
+        eu.call("KV.PUT", "key", "value")
+        eu.call("ACL", "SETUSER", "app", "on", ">word", "~app:*", "+@all")
+        for line, cause in {
+            f"link {stranger.live()[0].peer_address}": "peer secrets differ",
+            f"link {own.peer_address} --force": "different --region names",
+            f"link {peer.peer_address}": "pass --force",
+            f"link {peer.peer_address} --namespace only-here": "it has no namespace 'only-here'",
+            f"link {peer.peer_address} --force --expel-after 0": "after 1 to",
+            f"link {peer.peer_address} --user app -a word": "NOPERM",
+            "link nowhere": "HOST:PORT",
+            "unlink us": "no link to 'us'",
+        }.items():
+            self.assertIn(cause, self.tool(eu, *line.split(), code=1).stderr)
+        self.assertEqual(status(eu), [])
+
+        eu.call("MSET", "deleted", 1, "kept", 1)
+        self.link(eu, us, "--force")
+        converge(eu, us)
+        peer.kill()
+        eu.call("REGION", "LINK", "us", peer.peer_address, "EXPEL", 1)
+        eu.call("DEL", "deleted")
+        wait_for("the expulsion", lambda: links(eu)[0]["state"] == "expelled")
+        peer.start()
+        wait_for("the cause", lambda: "expelled" in str(links(us)[0]["error"]))
+        self.tool(eu, "status", code=1)
+        self.tool(us, "unlink", own.peer_address)
+        us.call("FLUSHDB")
+        self.link(eu, us, "--force", "--expel-after", "600")
+        converge(eu, us)
+        self.assertEqual(list(contents(us)), [b"kept"])
+
+
+if __name__ == "__main__":
+    unittest.main()
