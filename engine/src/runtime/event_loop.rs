@@ -6,6 +6,7 @@
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::exec::pipeline::Batch;
+use crate::net::connection::Stalls;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
@@ -242,7 +243,9 @@ impl<K: Kernel> Core<K> {
 
     /// Resumes clients that waited for a rate limit, a timeout or a background thread.
     fn resume_waiting_clients(&mut self) {
-        self.resume_throttled();
+        if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
+            self.executor.quotas.call(self.now.monotonic).into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
+        }
         if self.now.monotonic >= self.blocked.due() {
             self.expire_waits();
         }

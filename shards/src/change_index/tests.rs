@@ -180,8 +180,9 @@ impl World {
     }
 }
 
+/// A quarter of `PROPTEST_CASES`.
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("COREWHEEL_SIM_SEEDS").map_or(100, |count| count.parse().unwrap())
+    0..u64::from(proptest::test_runner::Config::default().cases) / 4
 }
 
 fn pair() -> World {

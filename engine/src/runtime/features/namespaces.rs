@@ -142,11 +142,4 @@ impl<K: Kernel> Core<K> {
             }
         }
     }
-
-    /// Resumes throttled connections whose namespace has rate budget again.
-    pub(crate) fn resume_throttled(&mut self) {
-        if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
-            self.executor.quotas.call(self.now.monotonic).into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
-        }
-    }
 }
