@@ -24,10 +24,12 @@ if [ "$SHARDED" = true ]; then
     # The HTTP API has no route for a cluster backup.
     corewheel cluster backup --host "$host" --password-file $password "${cli_flags[@]}"
 else
+    # This fails for a store that does not exist yet.
     request GET /v1/backups >/tmp/before || true
     request POST /v1/backups
     # A long backup continues after the response.
     while request GET /v1/backups >/tmp/after && grep -q '"is_under_way":true' /tmp/after; do sleep 5; done
+    if grep '"failure":' /tmp/after; then exit 1; fi
     # A restart abandons the backup without a failure, so only a new ID proves success.
     grep -o '"id":"[^"]*"' /tmp/after | grep -vFf <(grep -o '"id":"[^"]*"' /tmp/before) >/dev/null || { cat /tmp/after && exit 1; }
     echo

@@ -110,6 +110,8 @@ fn restart(_: &Cluster, state: &State, group: &Group) -> Option<Step> {
     }
     Some(match group.members.iter().find(|member| member.name != target.name) {
         Some(successor) if leads(target) => Step::TransferLeader { group: group.index, to: successor.name.clone() },
+        // The disruption budget would never release a failed member that is the only one.
+        None if !is_healthy => Step::Replace { pod: target.name.clone(), resource_version: target.pod.as_ref()?.resource_version.clone() },
         _ => Step::Restart { pod: target.name.clone(), uid: target.pod.as_ref()?.uid.clone() },
     })
 }

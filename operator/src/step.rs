@@ -33,7 +33,7 @@ pub(crate) enum Step {
         pod: String,
         uid: String,
     },
-    /// Deletes a pod that does not run or has lost its volume.
+    /// Deletes a pod that has failed or lost its volume.
     Replace {
         pod: String,
         resource_version: String,

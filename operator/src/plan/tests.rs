@@ -86,6 +86,16 @@ fn failed_member_gets_the_new_spec_first() {
 }
 
 #[test]
+fn failed_only_member_bypasses_the_disruption_budget() {
+    let (mut cluster, mut state) = healthy();
+    cluster.spec.replicas = 1;
+    state.groups.iter_mut().for_each(|group| group.members.truncate(1));
+    pod(&mut state, 0).is_outdated = true;
+    state.groups[0].members[0].report = None;
+    assert_eq!(next(&cluster, &state), "replacing db-main-0");
+}
+
+#[test]
 fn deleted_claim_is_released_only_with_a_majority() {
     let (cluster, mut state) = healthy();
     state.groups[0].claims.get_mut(&1).unwrap().is_deleted = true;
