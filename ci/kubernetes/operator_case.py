@@ -22,7 +22,7 @@ class OperatorCase(Case):
         self.command("kubectl apply --filename packaging/kubernetes/operator/operator.yaml")
 
     def tearDown(self) -> None:
-        if self.kills_operator:
+        if self.kills_operator and hasattr(self, "workload"):
             print(f"{len(self.steps)} kills, {len(self.workload.acknowledged)} acknowledged writes: ", end="", flush=True)
 
     def on_output(self, pod: Pod, line: str) -> None:

@@ -105,7 +105,7 @@ class Pod:
         variables = self._variables(container)
         arguments = [expand(word, variables) for word in container.get("command", ["corewheel"]) + container.get("args", [])]
         launcher = ["unshare", "--mount", "bash", Path(__file__).with_name("container"), root / "rootfs"]
-        command = [*launcher, root / "etc", "/etc", root / "image", "/image", *mounts, "--", *arguments]
+        command: list[Any] = [*launcher, root / "etc", "/etc", root / "image", "/image", *mounts, "--", *arguments]
         self.process = subprocess.Popen(
             command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
         )

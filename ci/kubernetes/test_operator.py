@@ -200,6 +200,7 @@ class Undisturbed(OperatorCase):
         uids, group = self.uids(), self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"]
         rejected: list[tuple[dict[str, Any], str]] = [
             ({"replicas": 2}, "spec.replicas: Unsupported value"),
+            ({"version": "0.1.0"}, "spec.version.*0.2.0 or later"),
             ({"groups": 65}, "spec.groups.*less than or equal to 64"),
             ({"group": 2}, "unknown field.*spec.group"),
             ({"image": "corewheel:1"}, "spec.image.*should match"),

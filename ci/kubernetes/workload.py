@@ -40,9 +40,10 @@ class Workload(threading.Thread):
 
     def missing(self, numbers: list[int]) -> list[int]:
         results = []
+        reader = next(pod for pod in self.case.members() if pod.is_ready)
         for start in range(0, len(numbers), BATCH_KEYS):
             operations = [{"op": "get", "key": f"key:{number}"} for number in numbers[start : start + BATCH_KEYS]]
-            status, reply = self.case.members()[0].request("POST", "/v1/batch", {"operations": operations}, self.password)
+            status, reply = reader.request("POST", "/v1/batch", {"operations": operations}, self.password)
             assert status == 200, reply
             results += reply["results"]
         return [number for number, result in zip(numbers, results, strict=True) if result.get("value") != str(number)]

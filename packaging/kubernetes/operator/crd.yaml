@@ -30,6 +30,9 @@ spec:
               type: object
               required: [version]
               x-kubernetes-validations:
+                - rule: "!self.version.startsWith('0.1.')"
+                  fieldPath: .version
+                  message: must be 0.2.0 or later, because older members do not report whether they have caught up
                 - rule: "!has(self.restore) || has(self.passwordSecret)"
                   fieldPath: .passwordSecret
                   message: a restore needs the password that the backup has
