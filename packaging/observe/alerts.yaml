@@ -92,6 +92,20 @@ groups:
         annotations:
           summary: "The WAL archive of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
           description: "Newer writes cannot be restored if the machine is lost. INFO persistence shows the last archiving error."
+      - alert: CorewheelRegionBehind
+        expr: corewheel_region_link_up == 0 or corewheel_region_lag_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }} is not getting the changes of namespace {{ $labels.namespace }}"
+          description: "Unsent keys cannot be evicted. corewheel region status shows the cause."
+      - alert: CorewheelSinkBehind
+        expr: corewheel_sink_lag_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind"
+          description: "Unsent keys cannot be evicted. Start its connector, or drop the sink."
       - alert: CorewheelLoginsFail
         expr: rate(corewheel_access_denied_total{reason="login"}[5m]) > 1
         for: 5m

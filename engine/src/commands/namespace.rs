@@ -210,6 +210,11 @@ fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut erasure: Erasure
     let Some(&core) = erasure.store_cores.last() else {
         if erasure.matched == 0 || erasure.passes == PASSES_MAX {
             ctx.shared().cursors.close(|db, _| db == erasure.db);
+            // A sink's table may have rows of evicted keys.
+            let (catalog, prefix) = (ctx.shared().catalog.get(), &erasure.prefix);
+            let sinks = catalog.changes().get(&erasure.db).into_iter().flat_map(|definition| &definition.sinks);
+            let overlapping = sinks.filter(|sink| sink.prefix.starts_with(prefix) || prefix.starts_with(&sink.prefix));
+            erasure.store_counts[Tally::Skipped as usize] += overlapping.count() as u64;
             return erasure.report(ctx.settings(), reply);
         }
         erasure.begin_pass(ctx);

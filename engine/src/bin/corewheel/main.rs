@@ -121,7 +121,7 @@ enum Command {
     Repair(tools::integrity::RepairOptions),
     /// Export a running server's data to a file.
     Export(Box<tools::export::ExportOptions>),
-    /// Mirror PostgreSQL tables into a server.
+    /// Mirror PostgreSQL tables into a server, or write its keys to PostgreSQL or SQLite.
     #[command(disable_help_flag = true)]
     Connect {
         /// The arguments of corewheel-connect; --help lists them.
