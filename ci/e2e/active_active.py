@@ -64,11 +64,14 @@ def converge(*clusters):
 
 
 class ActiveActive(unittest.TestCase):
-    def region(self, name, *flags, groups=1, nodes=1, secret="a secret of enough bytes"):
+    def region(self, name, *flags, groups=1, nodes=1, secret="a secret of enough bytes", data=None):
         path = Path(self.enterContext(tempfile.TemporaryDirectory())) / "secret"
         path.write_text(secret)
         flags = ["--region", name, "--replica-set-name", name, "--peer-secret-file", str(path), "--durability", "batch", *flags]
-        return self.enterContext(ShardedCluster(BINARY, groups, nodes, flags=flags))
+        cluster = ShardedCluster(BINARY, groups, nodes, flags=flags)
+        if data:
+            data.rename(cluster.first.nodes[0].dir)
+        return self.enterContext(cluster)
 
     def relays(self, cluster):
         return [self.enterContext(contextlib.closing(Relay(node, ROUND_TRIP_MS))) for node in cluster.live()]
@@ -211,6 +214,19 @@ class ActiveActive(unittest.TestCase):
         evicted = next(key for key in written if not here.call("EXISTS", key))
         self.assertEqual(here.call("DEL", evicted), 0)
         wait_for("the delete", lambda: not there.call("EXISTS", evicted))
+
+    def test_the_stored_format_resumes(self):
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        subprocess.run(["tar", "-C", root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v4-regions.tar.xz"], check=True)
+        eu, us = (self.region(name, data=root / name) for name in ("eu", "us"))
+        self.link(eu, us)
+        converge(eu, us)
+        self.assertEqual(us.call("MGET", "key:1", "key:2", "key:3", "hits:a"), [None, b"wins", b"old", b"1111"])
+        entries = eu.call("SINK", "READ", "archive", (root / "cursor").read_bytes())[-1]
+        self.assertEqual(sorted(entries), [[b"key:1"], [b"key:2", b"string", 0, 0, b"wins"]])
+        for prefix, sinks in (("key:2", 1), ("other:", 0)):
+            report = eu.call("NAMESPACE", "ERASE", 0, prefix)
+            self.assertEqual(report[report.index(b"skipped-stores") + 1], sinks)
 
     def test_mistakes_are_explained_and_an_absent_region_is_expelled(self):
         eu, us, stranger = self.region("eu"), self.region("us"), self.region("x", secret="another secret of enough bytes")
