@@ -26,6 +26,13 @@ impl MonotonicNs {
     }
 }
 
+/// Reads the monotonic clock for a rare branch, so that the function around it stays small enough to inline.
+#[inline(never)]
+pub(crate) fn monotonic() -> MonotonicNs {
+    let (seconds, ns) = read(libc::CLOCK_MONOTONIC);
+    MonotonicNs(seconds * 1_000_000_000 + ns)
+}
+
 impl Now {
     /// Reads the system clocks. Two vDSO calls, about 40 ns.
     pub(crate) fn from_system() -> Now {

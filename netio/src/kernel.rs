@@ -62,9 +62,10 @@ pub enum Wait {
 
 impl Wait {
     /// Caps the wait at `deadline`.
+    #[inline]
     pub(crate) fn no_later_than(self, deadline: Option<MonotonicNs>) -> Wait {
         let Some(deadline) = deadline else { return self };
-        let left = Duration::from_nanos(deadline.since(Now::from_system().monotonic));
+        let left = Duration::from_nanos(deadline.since(crate::clock::monotonic()));
         match self {
             Wait::Poll => Wait::Poll,
             Wait::AtMost(bound) => Wait::AtMost(bound.min(left)),

@@ -535,8 +535,9 @@ impl Kernel for Epoll {
         Now::from_system()
     }
 
+    #[inline]
     fn stamp_ns(&self) -> u64 {
-        crate::stamp::stamp_ns(|| self.precise_now().monotonic.0)
+        crate::stamp::stamp_ns(|| crate::clock::monotonic().0)
     }
 
     fn entropy(&mut self) -> u64 {

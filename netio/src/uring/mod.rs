@@ -768,7 +768,7 @@ impl Kernel for Uring {
 
     #[inline]
     fn stamp_ns(&self) -> u64 {
-        crate::stamp::stamp_ns(|| self.precise_now().monotonic.0)
+        crate::stamp::stamp_ns(|| crate::clock::monotonic().0)
     }
 
     fn precise_now(&self) -> Now {
