@@ -55,7 +55,11 @@ fn bulk_changes_to_a_tree_equal_single_ones() {
         if step % 4 > 0 {
             keys.sort();
         }
-        bulk.extend(keys.iter().map(|key| (key, [&value[..], key])));
+        if step % 3 == 0 {
+            keys.iter().for_each(|key| bulk.push(key, &[&value[..], key].concat()));
+        } else {
+            bulk.extend(keys.iter().map(|key| (key, [&value[..], key])));
+        }
         keys.iter().for_each(|key| _ = single.set(key, Some(&[&value[..], key].concat())));
         assert!(keys.iter().all(|key| bulk.get(key) == single.get(key) && bulk.rank(key) == single.rank(key)));
         if step % 20 == 0 {

@@ -258,7 +258,7 @@ impl<'a> Partition<'a> {
         let mut row = Vec::with_capacity(32 + key.bytes.len());
         put_numbers(&mut row, [sequence - version.time, version.origin ^ own, version.has_value.into(), source, hops]);
         row.extend_from_slice(key.bytes);
-        self.rows.set(&row_key(CHANGE, sequence), Some(&row));
+        self.rows.push(&row_key(CHANGE, sequence), &row);
         self.state.keys.insert((key.hash, sequence));
         let (namespace, index) = self.note_event();
         namespace.changed_at[index] = namespace.events;

@@ -6,6 +6,7 @@ use crate::shared_state::SharedState;
 use base::request::Request;
 use netio::Kernel;
 use persistence::records::cluster_map::View;
+use persistence::spill::policy::delays_maintenance;
 use regions::status::Reports;
 use regions::{Context, Node};
 use replication::{Encoding, Handle};
@@ -16,8 +17,8 @@ impl<K: Kernel> Core<K> {
     /// Lends the links their context, and sends their replies.
     #[inline(never)]
     pub(crate) fn with_regions<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
-        let (may_write, is_member) = (self.may_write_stores() && !self.groups.awaits_map(), self.member.is_member());
-        let partitions = self.placement.partitions_of(self.id);
+        let may_write = self.may_write_stores() && !self.groups.awaits_map() && !delays_maintenance(self.spiller.as_deref());
+        let (partitions, is_member) = (self.placement.partitions_of(self.id), self.member.is_member());
         let mut context = Context {
             worker: &mut self.regions,
             host: &mut self.executor,

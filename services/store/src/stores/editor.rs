@@ -43,6 +43,12 @@ impl Editor {
         self.slot.store.tables[Table::Rows as usize].set(key, value);
     }
 
+    /// Like [`Editor::set`], but faster for a key above all others.
+    pub fn push(&mut self, key: &[u8], value: &[u8]) {
+        Op::PutRow(key, value).encode(&mut self.ops);
+        self.slot.store.tables[Table::Rows as usize].push(key, value);
+    }
+
     /// Deletes the rows from `first` through `last`.
     pub fn delete_range(&mut self, first: &[u8], last: &[u8]) {
         Op::DeleteRows(first, last).encode(&mut self.ops);

@@ -41,6 +41,20 @@ impl Tree {
         count
     }
 
+    /// Inserts or replaces a row. It needs no search if the key is the highest.
+    pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) {
+        let is_appended = self.edit(key, |leaf, _| {
+            let len = leaf.offsets.len();
+            let fits = len > 0 && leaf.row(len - 1).0 < key && leaf.bytes.len() + 2 + key.len() + value.len() <= LEAF_BYTES_MAX;
+            if fits {
+                leaf.offsets.push(leaf.bytes.len() as u32);
+                leaf.write_row(len, key, value);
+            }
+            (fits, Vec::new())
+        });
+        if is_appended { self.totals.add(seahash::hash(key), (key, value)) } else { drop(self.set(key, Some(value))) }
+    }
+
     /// Removes the rows with the lowest keys. There must be that many.
     pub(crate) fn remove_first(&mut self, mut count: usize) -> RemovedRows {
         let mut removed = RemovedRows(Vec::new());
