@@ -56,7 +56,7 @@ fn bulk_changes_to_a_tree_equal_single_ones() {
             keys.sort();
         }
         if step % 3 == 0 {
-            keys.iter().for_each(|key| bulk.push(key, &[&value[..], key].concat()));
+            keys.iter().for_each(|key| bulk.put_last(key, &[&value[..], key].concat()));
         } else {
             bulk.extend(keys.iter().map(|key| (key, [&value[..], key])));
         }

@@ -46,7 +46,7 @@ impl Editor {
     /// Like [`Editor::set`], but faster for a key above all others.
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
         Op::PutRow(key, value).encode(&mut self.ops);
-        self.slot.store.tables[Table::Rows as usize].push(key, value);
+        self.slot.store.tables[Table::Rows as usize].put_last(key, value);
     }
 
     /// Deletes the rows from `first` through `last`.

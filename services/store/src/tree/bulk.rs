@@ -42,7 +42,7 @@ impl Tree {
     }
 
     /// Inserts or replaces a row. It needs no search if the key is the highest.
-    pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn put_last(&mut self, key: &[u8], value: &[u8]) {
         let is_appended = self.edit(key, |leaf, _| {
             let len = leaf.offsets.len();
             let fits = len > 0 && leaf.row(len - 1).0 < key && leaf.bytes.len() + 2 + key.len() + value.len() <= LEAF_BYTES_MAX;
