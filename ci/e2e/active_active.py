@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs
 """Active-active links between clusters of real processes."""
 
 import contextlib
@@ -156,10 +157,12 @@ class ActiveActive(unittest.TestCase):
         listener.call("SUBSCRIBE", "__keyspace@0__:word")
         near, far = key_in(1), key_in(254)
         script = f"redis.call('incr','hits:{near}');redis.call('set',KEYS[1],1);redis.call('set','{far}',2)"
-        lines = f"""SET word v EX 999; HSETEX hash EX 999 FIELDS 1 f v; JSON.SET json $ {{"a":[1]}}; JSON.ARRAPPEND json $.a 2; PFADD hll a b
+        lines = f"""SET word v EX 999; HSETEX hash EX 999 FIELDS 1 f v; JSON.SET json $ {{"a":[1]}}; JSON.ARRAPPEND json $.a 2
+            PFADD hll a b
             SETBIT bits 9 1; ZADD z 1 a 2 b; ZPOPMIN z; SADD s{near} 1 2 3; SMOVE s{near} s{far} 1; SUNIONSTORE u s{near} s{far}; SPOP u
             RPUSH l{near} {" ".join(map(str, range(3000)))}; RENAME l{near} l{far}; LMOVE l{far} l{near} LEFT LEFT; COPY word c{far}
-            MSET a{near} 1 a{far} 2; MOVE a{far} 1; MULTI; SET m{near} 1; RENAME m{near} m{far}; INCRBY hits:m 5; EXEC; EVAL {script} 1 {near}
+            MSET a{near} 1 a{far} 2; MOVE a{far} 1; MULTI; SET m{near} 1; RENAME m{near} m{far}; INCRBY hits:m 5; EXEC
+            EVAL {script} 1 {near}
             SET gone:1 v; NAMESPACE ERASE 0 gone:; SELECT 1; XADD stream * a b; SET in v; MOVE in 0; FLUSHDB; SELECT 0"""
         for line in lines.replace("\n", "; ").split("; "):
             self.assertNotIsInstance(client.call(*line.split()), resp.Error, line[:40])

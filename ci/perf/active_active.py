@@ -29,11 +29,12 @@ CPUS = [str(cpu) for cpu in sorted(os.sched_getaffinity(0))]
 
 
 def order(rng: random.Random) -> str:
-    """About 450 bytes, with random IDs and amounts."""
+    """About 380 bytes, with random IDs and amounts."""
     items = [{"sku": f"SKU-{rng.randrange(10**5)}", "quantity": rng.randint(1, 5), "price": rng.randrange(10**4) / 100} for _ in range(4)]
     customer = {"id": rng.randrange(10**7), "country": rng.choice(["DE", "FR", "US", "JP"]), "newsletter": rng.random() < 0.5}
     state, created = rng.choice(["created", "paid", "shipped"]), 1_800_000_000 + rng.randrange(10**6)
-    return json.dumps({"id": str(uuid.UUID(int=rng.getrandbits(128))), "state": state, "created_at": created, "customer": customer, "items": items})
+    order_id = str(uuid.UUID(int=rng.getrandbits(128)))
+    return json.dumps({"id": order_id, "state": state, "created_at": created, "customer": customer, "items": items})
 
 
 def replicate(source: Node, target: Node, relays: Sequence[Relay], rate: int, seconds: float) -> tuple[float, float, float]:
