@@ -273,8 +273,8 @@ impl Partition<'_> {
                 counts.conflicts += u64::from(is_in_flight && (known.version.origin, version.origin) == (own, page.origin));
                 match (version.time, version.origin).cmp(&(known.version.time, known.version.origin)) {
                     // The sender had the newer version, and has since taken a copy from a new link.
-                    Ordering::Less if !is_in_flight => return self.record(&key, Some(known.version), Route::default()),
-                    _ if version <= known.version => return,
+                    Ordering::Less if !is_in_flight => return self.record(&key, Some(known.version), known.route.restarted()),
+                    _ if (version, route.round()) <= (known.version, known.route.round()) => return,
                     _ => version,
                 }
             }
@@ -292,7 +292,7 @@ impl Partition<'_> {
         };
         let (db, now) = (self.db, self.now);
         let digest = |shard: &Shard| (shard.digest_of_value(db, &key, now), shard.peek_metadata(db, &key, now).map(|found| found.ends_at));
-        let before = (known.is_none() && route.may_be_circular()).then(|| digest(self.shard));
+        let before = route.may_be_circular().then(|| digest(self.shard));
         if let Some(record) = record.filter(|record| !record.is_over(self.now)) {
             let large = self.shard.unpack_if_large(record.tag(), record.value());
             let (tag, expiry) = (record.tag().with_large(large.is_some()), record.deadline().map_or(Expiry::Never, Expiry::At));
@@ -303,9 +303,9 @@ impl Partition<'_> {
         }
         match before {
             None => self.record(&key, Some(version), route),
-            // Two versions may be following each other around the cycle. Sending this one back too makes them meet.
-            Some(before) if before != digest(self.shard) => self.record(&key, Some(version), Route::default()),
-            Some(_) => {}
+            Some(before) if known.is_none() && before == digest(self.shard) => {}
+            // Two versions may be following each other around the cycle. Sending this one in all directions makes them meet.
+            Some(_) => self.record(&key, Some(version), route.restarted()),
         }
     }
 }

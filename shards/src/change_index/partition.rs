@@ -44,13 +44,26 @@ pub(super) struct Change {
 pub(super) struct Route {
     /// The [`Progress::source`] of the last link, which need not get it back.
     pub(super) source: u64,
+    /// The links crossed since the last restart, plus [`Route::ROUND_HOPS`] for each restart.
     pub(super) hops: u64,
 }
 
 impl Route {
+    const ROUND_HOPS: u64 = 32;
+
     /// A change that is under way when a new link closes a cycle would travel around it forever, so it stops where it has no effect.
     pub(super) fn may_be_circular(self) -> bool {
-        self.hops >= 16
+        self.hops % Route::ROUND_HOPS >= 16
+    }
+
+    /// How often the change was restarted. It passes a row of the same version from an earlier round.
+    pub(super) fn round(self) -> u64 {
+        self.hops / Route::ROUND_HOPS
+    }
+
+    /// Sends the change from here to all links again.
+    pub(super) fn restarted(self) -> Route {
+        Route { source: 0, hops: (self.round() + 1).saturating_mul(Route::ROUND_HOPS) }
     }
 }
 
