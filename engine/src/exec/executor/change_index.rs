@@ -1,6 +1,7 @@
 //! Adds writes to the [change index](shards::change_index), and logs what it changes.
 
 use super::Executor;
+use crate::memory::reserve::reserve_keys;
 use base::request::Job;
 use config::durability::Level;
 use config::settings::Settings;
@@ -59,14 +60,15 @@ impl Host for Executor {
     }
 
     fn make_room(&mut self, db: Db, page: &Page<'_>, now: u64) -> bool {
-        let has_quota = self.settings.namespaces.get(db).is_some_and(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0);
+        let (keys_max, bytes_max) = self.settings.namespaces.get(db).map_or((0, 0), |namespace| (namespace.keys_max, namespace.bytes_max));
         let mut has_room = true;
-        if has_quota || self.shard.is_over_budget() {
-            // A call evicts for about one key.
+        if keys_max > 0 || bytes_max > 0 || self.shard.is_over_budget() {
+            // A call evicts for about one key. Without the reserves, two regions that are full of unsent keys would wait for each other.
             for (key, _) in page.keys().filter(|(_, has_value)| *has_value) {
                 let is_new = self.shard.peek_metadata(db, &self.shard.key(key), now).is_none();
                 has_room = has_room
-                    && self.quotas.make_room(&mut self.shard, db, is_new.into(), now) != Err(Full::Keys)
+                    && (self.quotas.make_room(&mut self.shard, db, is_new.into(), now) != Err(Full::Keys)
+                        || self.quotas.total_keys(&self.shard, db, None) < keys_max.saturating_add(reserve_keys(keys_max)))
                     && self.namespace_reserve_error(db, None, now).is_none()
                     && !self.lacks_reserve(now);
             }
