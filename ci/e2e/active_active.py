@@ -218,6 +218,39 @@ class ActiveActive(unittest.TestCase):
         self.assertEqual(here.call("DEL", evicted), 0)
         wait_for("the delete", lambda: not there.call("EXISTS", evicted))
 
+    def test_regions_that_are_full_of_unsent_keys_recover(self):
+        eu, us = self.region("eu"), self.region("us")
+        relays = {cluster: self.relays(cluster)[0] for cluster in (eu, us)}
+        for own, peer in ((eu, us), (us, eu)):
+            own.call("NAMESPACE", "CONFIG", 0, "max-keys", 2000, "eviction", "allkeys-lru")
+            self.tool(own, "link", relays[peer].address)
+        wait_idle(eu, us)
+        for relay in relays.values():
+            relay.is_open.clear()
+        for node in (*eu.live(), *us.live()):
+            with node.client() as client:
+                self.assertIn(b"max-keys", client.pipeline_raw([["SET", f"{node.port}:{key}", 1] for key in range(4000)])[-1])
+        wait_for("the backlogs", lambda: links(eu)[0]["pending"] and links(us)[0]["pending"])
+        for relay in relays.values():
+            relay.is_open.set()
+        wait_idle(eu, us)
+        self.assertEqual([cluster.call("SET", "after", 1) for cluster in (eu, us)], [b"OK"] * 2)
+
+    def test_an_expulsion_covers_all_groups_and_partitions(self):
+        eu, us, keys = self.region("eu", groups=2), self.region("us"), [key_in(partition) for partition in range(256)]
+        eu.move_until(lambda: len(eu.partitions_of("g1")) > 3, "REBALANCE")
+        self.link(eu, us)
+        wait_idle(eu, us)
+        peer = us.live()[0]
+        peer.kill()
+        eu.call("REGION", "LINK", "us", peer.peer_address, "EXPEL", 1)
+        eu.call("DEL", keys[max(eu.partitions_of("main"))])
+        wait_for("both groups to expel", lambda: all("region us is expelled" in node.log() for node in eu.live()))
+        peer.start()
+        us.call("MSET", *itertools.chain(*zip(keys, keys, strict=True)))
+        wait_for("several attempts to send", lambda: links(us)[0]["sent"] > 4 * len(keys) and links(us)[0]["state"] == "expelled")
+        self.assertEqual(contents(eu), {})
+
     def test_the_stored_format_resumes(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         subprocess.run(["tar", "-C", root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v4-regions.tar.xz"], check=True)

@@ -83,7 +83,7 @@ pub fn run(options: RegionOptions) -> ExitCode {
         Action::Status { output, common } => status(&common, output),
         Action::Unlink { region, common } => common.connect().and_then(|(mut server, _)| {
             server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
-            println!("Unlinked {region}. Unlink there too, or it retains its changes until it expels this region.");
+            println!("Unlinked {region}. Unless you link again, unlink there too: it retains its changes until it expels this region.");
             Ok(0)
         }),
     })

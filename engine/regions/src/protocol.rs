@@ -7,6 +7,7 @@ use replication::{Bytes, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::Db;
 use shards::change_index::Peer;
+use shards::key::PARTITION_COUNT;
 
 /// The service number of the requests to the cores.
 pub const SERVICE: u8 = 4;
@@ -30,7 +31,7 @@ pub(crate) struct Welcome {
     pub(crate) addresses: Vec<String>,
 }
 
-#[derive(Archive, Serialize, Deserialize)]
+#[derive(Clone, Archive, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Replies with the namespace's database, its region's name, and the ID of its link to `caller`.
     Identify { namespace: String, caller: String },
@@ -46,6 +47,8 @@ pub(crate) enum Request {
     Status { db: u16 },
     /// Replies with whether a service has data on this core, and with the next core's first partition.
     FindServices { db: u16 },
+    /// Expels a region from this core's partitions. Replies like `FindServices`, with `false`.
+    Expel { peer: (u16, u64, u64) },
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -60,6 +63,15 @@ pub(crate) fn peer((db, link, epoch): (u16, u64, u64)) -> Peer {
 }
 
 impl Request {
+    /// Sends it to each core of a group's leader, until one replies with `true`.
+    pub(crate) async fn send_to_cores(&self, network: &Network, group: GroupId) -> Result<bool, String> {
+        let (mut is_found, mut partition) = (false, 0);
+        while !is_found && partition < PARTITION_COUNT {
+            (is_found, partition) = self.clone().send(network, group, partition).await?;
+        }
+        Ok(is_found)
+    }
+
     pub(crate) async fn send<T: Encoding>(self, network: &Network, group: GroupId, partition: u16) -> Result<T, String> {
         let reply = network.call(group, partition, SERVICE, self.encode(Vec::new())).await.map_err(|error| error.to_string())?;
         T::decode(&reply).ok_or_else(|| "malformed message between groups".into())

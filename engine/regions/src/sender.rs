@@ -6,8 +6,7 @@ use crate::{Node, race, within};
 use replication::{MEMBERS_MAX, Network, RegionReader, RegionWriter};
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::Link;
-use shards::key::PARTITION_COUNT;
+use shards::change_index::{EXPELLED, Link};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -15,6 +14,8 @@ use std::time::Duration;
 const BATCH_INTERVAL_NS: u64 = 5_000_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// An expulsion is repeated for the groups and partitions that were unavailable.
+const EXPEL_INTERVAL: Duration = Duration::from_secs(5);
 const ERROR_BYTES_MAX: usize = 512;
 
 /// A task ends when any of this changes.
@@ -51,24 +52,43 @@ pub async fn probe(network: &Network, node: &dyn Node, address: &str, db: Db, na
     let greeted = greet(network, address, Hello { version: VERSION, namespace, link: None }).await;
     let ((.., welcome), mut has_services) = (greeted.map_err(|error| format!("{address}: {error}"))?, false);
     for group in node.all_groups() {
-        let mut partition = 0;
-        while !has_services && partition < PARTITION_COUNT {
-            (has_services, partition) = Request::FindServices { db: db.0 }.send(network, group, partition).await?;
-        }
+        has_services |= Request::FindServices { db: db.0 }.send_to_cores(network, group).await?;
     }
     Ok(json!({ "region": welcome.region, "addresses": welcome.addresses, "has_services": has_services }))
 }
 
 impl Sender {
     pub(crate) async fn run(&self, network: &Network, node: &dyn Node) {
-        let (mut learned, mut last_error) = (Vec::new(), None);
+        race(self.reconnect(network, node), self.spread_expulsion(network, node)).await;
+    }
+
+    /// Only a partition with a backlog notices an absence, but all must refuse the region: its outdated keys would undo deletes.
+    async fn spread_expulsion(&self, network: &Network, node: &dyn Node) {
+        let mut logged = None;
+        loop {
+            network.next_tick().await;
+            let Some(epoch) = self.report(node, |report| report.expelled) else { continue };
+            if logged.replace(epoch) != Some(epoch) && self.core == 0 {
+                tracing::warn!("namespace {}: region {} is {EXPELLED}", self.namespace, self.link.region);
+            }
+            for group in node.all_groups() {
+                if let Err(error) = (Request::Expel { peer: (self.db.0, self.link.id, epoch) }).send_to_cores(network, group).await {
+                    tracing::debug!("cannot expel region {} in group {group}: {error}", self.link.region);
+                }
+            }
+            network.sleep(EXPEL_INTERVAL).await;
+        }
+    }
+
+    async fn reconnect(&self, network: &Network, node: &dyn Node) {
+        let (mut learned, mut is_first) = (Vec::new(), true);
         loop {
             let mut addresses: Vec<String> = self.link.addresses.split(',').map(str::to_owned).collect();
             addresses.extend(learned.iter().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
             for address in addresses {
                 let Err(error) = self.connect(network, node, &address, &mut learned).await;
                 let was_up = self.report(node, |report| report.error.replace(format!("{address}: {error}")).is_none());
-                if last_error.replace(error.clone()).is_none() | was_up && self.core == 0 {
+                if (std::mem::take(&mut is_first) || was_up) && self.core == 0 {
                     tracing::warn!("namespace {}: the link to region {} is down: {address}: {error}", self.namespace, self.link.region);
                 }
                 network.sleep(RETRY_INTERVAL).await;

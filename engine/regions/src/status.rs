@@ -6,7 +6,7 @@ use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{Backlog, Counts, Definition, Definitions};
+use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
@@ -17,7 +17,7 @@ pub struct Report {
     /// Why a link's changes are not being sent.
     pub(crate) error: Option<String>,
     #[serde(skip)]
-    is_expelled: bool,
+    pub(crate) expelled: Option<u64>,
     pending: u64,
     lag_ms: u64,
     copying_partitions: u64,
@@ -40,7 +40,7 @@ impl Report {
     fn sum(reports: &[(u64, Report)], id: u64) -> Option<Report> {
         reports.iter().filter(|(other, _)| *other == id).map(|(_, report)| report.clone()).reduce(|all, one| Report {
             error: all.error.or(one.error),
-            is_expelled: all.is_expelled || one.is_expelled,
+            expelled: all.expelled.max(one.expelled),
             pending: all.pending + one.pending,
             lag_ms: all.lag_ms.max(one.lag_ms),
             copying_partitions: all.copying_partitions + one.copying_partitions,
@@ -58,7 +58,8 @@ impl Report {
 
     fn state(&self) -> &'static str {
         match self {
-            Report { is_expelled: true, .. } => "expelled",
+            Report { expelled: Some(_), .. } => "expelled",
+            Report { error: Some(error), .. } if error.ends_with(EXPELLED) => "expelled",
             Report { error: Some(_), .. } => "down",
             Report { copying_partitions: 1.., .. } => "copying",
             _ => "up",
@@ -85,10 +86,10 @@ impl Reports {
 
     pub(crate) fn publish(&self, core: u16, backlogs: &BTreeMap<(Db, u64), Backlog>, counts: &BTreeMap<(Db, u64), Counts>) {
         for (&(db, id, _), report) in self.lock().iter_mut().filter(|(id, _)| id.2 == core) {
-            let Backlog { changes, lag_ms, copying, is_expelled } = backlogs.get(&(db, id)).copied().unwrap_or_default();
+            let Backlog { changes, lag_ms, copying, expelled } = backlogs.get(&(db, id)).copied().unwrap_or_default();
             let Counts { sent, received, conflicts, oversized } = counts.get(&(db, id)).copied().unwrap_or_default();
             let (pending, copying_partitions, rest) = (changes, copying, std::mem::take(report));
-            *report = Report { is_expelled, pending, lag_ms, copying_partitions, sent, received, conflicts, oversized, ..rest };
+            *report = Report { expelled, pending, lag_ms, copying_partitions, sent, received, conflicts, oversized, ..rest };
         }
     }
 
@@ -112,7 +113,7 @@ impl Reports {
             }
         };
         let lag = |report: &Report| Sample::Float(report.lag_ms as f64 / 1000.0);
-        add(catalog::REGION_LINK_UP, &links, |report| u8::from(report.error.is_none() && !report.is_expelled).into());
+        add(catalog::REGION_LINK_UP, &links, |report| u8::from(report.error.is_none() && report.expelled.is_none()).into());
         add(catalog::REGION_LAG_SECONDS, &links, lag);
         add(catalog::REGION_PENDING_CHANGES, &links, |report| report.pending.into());
         add(catalog::REGION_SENT_CHANGES_TOTAL, &links, |report| report.sent.into());

@@ -148,6 +148,11 @@ impl Context<'_> {
             },
             // The sender learns what has committed from this region's own pages.
             Some(Request::Apply { peer: ids, pages }) => encoded(self.apply(peer(ids), &pages)),
+            Some(Request::Expel { peer: ids }) => {
+                let result = self.host.shard().expel(peer(ids), self.is_served, self.now_ms);
+                self.host.log_changes(self.now_ms);
+                encoded(result.map(|()| (false, self.partitions.end)))
+            }
             Some(Request::Status { db }) => encoded(Ok(self.node.reports().of(Db(db)))),
             Some(Request::FindServices { db }) => {
                 encoded(Ok((self.host.shard().stores().iter().any(|(id, _)| id.db == db && !is_index(id)), self.partitions.end)))

@@ -17,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
 const RELINKED: &str = "the link was removed or made anew";
-const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, unlink, empty the namespace and link again";
+pub const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, unlink, empty the namespace and link again";
 const MISSING: &str =
     "changes are missing after a failover; if this lasts, a region was restored, and must unlink, be emptied and link again";
 
@@ -122,7 +122,7 @@ impl Shard {
         self.with_index(peer.db, page.partition, now, |partition| partition.apply_page(peer, page, counts))
     }
 
-    fn check_link(&self, peer: Peer) -> Result<(), String> {
+    pub(super) fn check_link(&self, peer: Peer) -> Result<(), String> {
         let exists = self.change_definitions().get(&peer.db).is_some_and(|own| own.links.iter().any(|link| link.id == peer.link));
         if exists { Ok(()) } else { Err(RELINKED.into()) }
     }

@@ -1,7 +1,7 @@
 //! Periodic work: measures backlogs, expels absent regions, expires counter shares, and frees what is no longer needed.
 
 use super::partition::{Partition, Progress, TICK_BITS};
-use super::{PARTITIONS, partitions_from};
+use super::{PARTITIONS, Peer, partitions, partitions_from};
 use crate::key::{Db, PartitionId};
 use crate::shard::Shard;
 use std::collections::BTreeMap;
@@ -19,7 +19,8 @@ pub struct Backlog {
     pub lag_ms: u64,
     /// Partitions whose initial copy is unfinished.
     pub copying: u64,
-    pub is_expelled: bool,
+    /// The epoch in which a partition has expelled it.
+    pub expelled: Option<u64>,
 }
 
 #[doc(hidden)]
@@ -27,6 +28,21 @@ impl Shard {
     /// Whether [`Shard::maintain_changes`] may have work.
     pub fn has_change_indexes(&self) -> bool {
         !self.change_index.namespaces.is_empty()
+    }
+
+    /// Expels a region that another partition has expelled, unless it has linked anew since.
+    pub fn expel(&mut self, peer: Peer, is_served: &dyn Fn(PartitionId) -> bool, now: u64) -> Result<(), String> {
+        self.check_link(peer)?;
+        for id in partitions().filter(|id| is_served(*id)) {
+            self.with_index(peer.db, id, now, |partition| {
+                let progress = partition.progress(peer.link);
+                if progress.epoch <= peer.epoch {
+                    partition.set_progress(peer.link, Progress { epoch: peer.epoch, is_expelled: true, ..progress });
+                    partition.note_event();
+                }
+            });
+        }
+        Ok(())
     }
 
     /// Returns the backlogs by namespace and consumer. One that is missing has none.
@@ -67,7 +83,7 @@ impl Partition<'_> {
         for consumer in self.definition.consumers() {
             let (progress, backlog) = (self.progress(consumer), backlogs.entry((self.db, consumer)).or_default());
             has_work |= progress.is_expelled || !progress.acknowledged.is_copied();
-            backlog.is_expelled |= progress.is_expelled;
+            backlog.expelled = backlog.expelled.max(progress.is_expelled.then_some(progress.epoch));
             backlog.copying += u64::from(!progress.acknowledged.is_copied());
             let Some(lag_ms) = self.lag_ms(consumer, &progress) else { continue };
             backlog.changes += self.count_after(progress.acknowledged.sequence) as u64;

@@ -16,7 +16,7 @@ mod sink;
 mod tests;
 
 pub use definition::{Definition, Definitions, Link, Sink};
-pub use link::{Counts, Peer, Session};
+pub use link::{Counts, EXPELLED, Peer, Session};
 pub use maintenance::Backlog;
 pub use page::{Page, Position};
 pub use rules::refusal;

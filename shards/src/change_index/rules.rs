@@ -58,7 +58,7 @@ fn reason(definitions: &Definitions, command: &Command, args: Args<'_>, db: Db) 
             return may_create.then_some("is refused: a key with a link or sink is limited to 16 KiB");
         }
         (definition.is_counter(key) && !command.properties().has(Attribute::ForCounters))
-            .then_some("cannot merge on a counter key; use INCR, INCRBY, DECR, DECRBY or EXPIRE")
+            .then_some("cannot merge on a counter key; use INCR, INCRBY, DECR, DECRBY or EXPIRE, which resets it with a time of 0")
     })
 }
 

@@ -362,6 +362,27 @@ fn the_index_is_freed_with_its_last_consumer_and_outlives_a_missing_definition()
 }
 
 #[test]
+fn definitions_have_limits() {
+    for (count, bytes, is_valid) in [(16, 256, true), (17, 1, false), (1, 257, false)] {
+        let edited = Definition::default().edited(START_MS, 0, |definition| {
+            definition.counters.extend((0..count).map(|index| vec![index; bytes]));
+            Ok(())
+        });
+        assert_eq!(edited.is_ok(), is_valid, "{count} prefixes of {bytes} bytes");
+    }
+}
+
+#[test]
+fn an_oversized_value_is_counted_and_does_not_block_the_link() {
+    let mut world = World::new(&[0, 0]);
+    world.regions[0].run(&format!("setrange {{t}}large {} x", 64 << 20));
+    world.regions[0].run("set {t}small v");
+    world.link(0, 1);
+    world.settle();
+    assert_eq!((world.regions[0].counts.oversized, world.regions[1].run("exists {t}large {t}small")), (1, ":1".into()));
+}
+
+#[test]
 fn what_cannot_merge_is_refused_by_name() {
     let (region, large) = (&mut pair().regions[0], "x".repeat(1 << 20));
     for line in ["set k", "set k", "setex k 9", "getset k"].map(|start| format!("{start} {large}")) {
