@@ -95,6 +95,7 @@ def judge(options, folder):
         count = 0
         for title, query in queries():
             if "corewheel_sql_" in query and not options.sql:
+                print(f"observed: not checked without --sql: {title}")
                 continue
             count += 1
             if not json.loads(get(asked + urllib.parse.quote(query)))["data"]["result"]:

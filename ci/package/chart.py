@@ -97,7 +97,8 @@ def judge(found, program):
         assert document["spec"]["selector"]["matchLabels"].items() <= labels, document
     for policy in of_kind("NetworkPolicy"):
         assert policy["spec"]["podSelector"]["matchLabels"].items() <= labels
-        assert {port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"] if "endPort" not in port} == ports
+        allowed = {(port["port"], port.get("endPort")) for rule in policy["spec"]["ingress"] for port in rule["ports"]}
+        assert allowed == {(name, None) for name in ports} | {(6479, 6734)}, allowed
     for monitor in of_kind("ServiceMonitor"):
         (seen,) = (service for service in of_kind("Service") if monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items())
         assert {end["port"] for end in monitor["spec"]["endpoints"]} <= {port["name"] for port in seen["spec"]["ports"]}
