@@ -250,7 +250,9 @@ impl Shard {
     fn promote(&mut self, db: Db, partition: PartitionId, (place, old): (Place, Handle)) -> Handle {
         let stub = self.raw_record(old);
         let (bytes, access) = (self.resolve_once(stub).into_owned(), stub.access());
-        let new = self.heap.take(bytes.len());
+        // The record may have had spare capacity, or a request's buffer. A read must not change what its quota counts.
+        let charged_bytes = stub::charged_bytes(stub, self.heap.bytes_of(old));
+        let new = self.heap.take_sized(bytes.len(), charged_bytes);
         let target = self.heap.bytes_mut(new);
         target[..bytes.len()].copy_from_slice(&bytes);
         record::set_access(target, access);

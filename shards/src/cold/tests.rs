@@ -103,6 +103,22 @@ fn metadata_needs_no_read_and_counts_the_whole_value() {
 }
 
 #[test]
+fn a_promoted_value_counts_as_much_as_before() {
+    for bytes in [300, 3000, 60_000, 300_000] {
+        let (mut shard, _, log) = shards();
+        run(&mut shard, &format!("SETRANGE a {bytes} v"), NOW);
+        run(&mut shard, &format!("APPEND a {}", "v".repeat(bytes / 3)), NOW);
+        let usage = |shard: &mut Shard| (execute(shard, "MEMORY USAGE a", NOW), shard.bytes_of_db(Db(0)));
+        let before = usage(&mut shard);
+        spill_all(&mut shard);
+        assert_eq!(log.entries(), 1);
+        (0..2).for_each(|_| _ = execute(&mut shard, "GET a", NOW));
+        assert_eq!((log.entries(), usage(&mut shard)), (0, before), "{bytes}");
+        shard.check();
+    }
+}
+
+#[test]
 fn a_rollback_restores_a_cold_value() {
     let (mut shard, _, _) = shards();
     run(&mut shard, &format!("SET a {}", "v".repeat(5000)), NOW);

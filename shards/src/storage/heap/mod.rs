@@ -153,7 +153,19 @@ impl Heap {
             self.bytes_record += usize::from(STRIDES[usize::from(class)]);
             return self.take_slot(class);
         }
-        let capacity = large_capacity(bytes);
+        self.take_large(large_capacity(bytes))
+    }
+
+    /// Like [`Heap::take`], but [`Heap::bytes_of`] returns `memory` if a record of `bytes` can have that much.
+    pub(crate) fn take_sized(&mut self, bytes: usize, memory: usize) -> Handle {
+        if bytes > RECORD_BYTES_MAX && memory >= bytes + DESCRIPTOR_BYTES {
+            return self.take_large(memory - DESCRIPTOR_BYTES);
+        }
+        self.take(if (bytes..=RECORD_BYTES_MAX).contains(&memory) && Heap::bytes_for(memory) == memory { memory } else { bytes })
+    }
+
+    #[inline]
+    fn take_large(&mut self, capacity: usize) -> Handle {
         let body = allocate_body(capacity);
         let slot = self.take_slot(CLASS_DESCRIPTOR);
         let handle = Handle(slot.0 | LARGE);
