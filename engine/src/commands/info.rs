@@ -291,7 +291,7 @@ impl View {
             "mem_clients_normal": held.connections,
             "mem_cluster_links": 0,
             "mem_aof_buffer": held.log.saturating_sub(ctx.shared().spill.report().map_or(0, |spill| spill.logs.memory_bytes)),
-            "memory_full_in_s": forecast(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
+            "memory_full_in_s": forecast(ctx.shared().outlook.memory_full_in_s(ctx.shared().spill.available_bytes((self.usage.limited_bytes(), settings.memory_bytes_max)))),
             "memory_full": u8::from(ctx.is_memory_full(None)),
             "memory_full_namespaces": ctx.full_namespaces().count(),
             "mem_history": pressure.history_bytes,

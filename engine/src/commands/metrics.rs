@@ -140,7 +140,7 @@ fn collect_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], o
     let usage = Usage::of(cores);
     out.add(catalog::MEMORY_MAX_BYTES, ctx.settings().memory_bytes_max);
     out.add(catalog::MEMORY_USED_BYTES, usage.limited_bytes());
-    let available = ctx.settings().memory_bytes_max.saturating_sub(usage.limited_bytes());
+    let available = ctx.shared().spill.available_bytes((usage.limited_bytes(), ctx.settings().memory_bytes_max));
     out.add(catalog::MEMORY_FULL_IN_SECONDS, forecast(ctx.shared().outlook.memory_full_in_s(available)));
     let evicts = ctx.settings().policy != Eviction::NoEviction;
     out.add(catalog::MEMORY_EVICTS, u8::from(evicts));

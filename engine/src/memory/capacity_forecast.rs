@@ -56,7 +56,7 @@ pub(crate) fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::R
         let (mut memory, mut disk, began) = (Trend::default(), Trend::default(), Instant::now());
         while shared.is_running() {
             let at_s = began.elapsed().as_secs_f64();
-            memory.record(at_s, shared.used_bytes() as f64);
+            memory.record(at_s, (shared.used_bytes() + shared.cold_bytes()) as f64);
             shared.forecast().memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
             if let Some(space) = dir.as_deref().and_then(|dir| netio::disk_space(dir).ok()) {
                 disk.record(at_s, -(space.free_bytes as f64));

@@ -26,6 +26,8 @@ const CLIENT_BYTES_LARGE: usize = 16 * 1024;
 pub(crate) trait Server: Send + Sync + 'static {
     /// The memory of all cores, as of their last periodic ticks.
     fn used_bytes(&self) -> u64;
+    /// The size of the data in the spill logs.
+    fn cold_bytes(&self) -> u64;
     fn is_running(&self) -> bool;
     fn defrag(&self) -> &DefragSignals;
     fn forecast(&self) -> &capacity_forecast::CapacityForecast;

@@ -143,6 +143,12 @@ impl SharedSpill {
         self.report().map_or((used_bytes, bytes_max), |report| (used_bytes + report.logs.live_bytes, bytes_max + report.live_bytes_max))
     }
 
+    /// How much more data fits before `maxmemory-policy` applies, given the memory in use and `maxmemory`.
+    pub fn available_bytes(&self, memory: (u64, u64)) -> u64 {
+        let (used_bytes, bytes_max) = if memory.1 > 0 && self.has_relief() { self.add_to(memory) } else { memory };
+        bytes_max.saturating_sub(used_bytes)
+    }
+
     pub fn report(&self) -> Option<SpillReport> {
         let shared = self.0.get()?;
         let mut report =

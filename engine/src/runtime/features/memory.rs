@@ -15,6 +15,10 @@ impl Server for SharedState {
         self.memory_bytes()
     }
 
+    fn cold_bytes(&self) -> u64 {
+        self.spill.report().map_or(0, |report| report.logs.live_bytes)
+    }
+
     fn is_running(&self) -> bool {
         !self.is_stopping()
     }
