@@ -135,11 +135,13 @@ class Standalone(Case):
             self.assertTrue(rewrites or self.count("spill_spilled_bytes") < self.count("spill_live_bytes") / 3)
             self.assertLess(self.count("spill_blocking_reads"), 20)
             self.assertEqual(wrong_keys(self.client, keys), set())
+            self.assertNotIn("disk-limit is missing or too small", self.server.log())
             self.client.call("SELECT", "tenant")
             self.assertEqual((self.client.call("DBSIZE"), self.client.call("MEMORY", "USAGE", "key:1")), (accepted, usage))
             self.assertGreater(self.client.call("TTL", "key:1"), 0)
         self.server.kill()
         self.start("--disk-limit", "16mb")
+        self.assertIn("disk-limit is missing or too small", self.server.log())
         self.assertEqual((self.count("spill_file_bytes"), wrong_keys(self.client, keys)), (0, set()))
 
     def test_hot_restart_and_export(self) -> None:
@@ -208,6 +210,7 @@ class Standalone(Case):
         self.assertIn("no data is lost", tool("repair", "--truncate", self.dir))
         self.start(*DISK)
         self.assertIn("the file is missing", self.server.log())
+        self.assertNotIn("did not start", self.server.log())
         self.assertEqual(wrong_keys(self.client), set())
 
     def test_damage_to_every_snapshot_costs_only_the_named_key(self) -> None:

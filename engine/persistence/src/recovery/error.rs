@@ -61,6 +61,11 @@ impl RecoveryError {
         matches!(self, RecoveryError::Damaged(Damage { why, .. }) if !why.ends_with(COLD_DAMAGE_ADVICE) && !why.ends_with(UNLOGGED_ADVICE))
     }
 
+    /// The first line, without the advice for a start that has failed.
+    pub(crate) fn summary(&self) -> String {
+        self.to_string().lines().next().unwrap_or_default().to_owned()
+    }
+
     /// A corrupt or missing file.
     pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> RecoveryError {
         RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })

@@ -203,7 +203,7 @@ impl Start {
             snapshot_error = self.ctx.until(|| loading.placed(attempt, self.placement)).await?;
             let Some(why) = &snapshot_error else { break (base, decision, scope) };
             if self.is_first() {
-                tracing::warn!("snapshot {} is unusable, falling back to the previous one: {why}", manifest.id);
+                tracing::warn!("snapshot {} is unusable, falling back to the previous one: {}", manifest.id, why.summary());
             }
             self.ctx.with_shard(clear_shard).await;
             attempt += 1;

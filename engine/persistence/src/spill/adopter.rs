@@ -16,7 +16,7 @@ use shards::wal::Links;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// Above the largest segment with the largest last entry.
 const FILE_BYTES_MAX: u64 = 128 << 20;
@@ -45,11 +45,24 @@ impl Adopter {
                 let log = SpillLog::new(Arc::new(SpillSpace::new(u64::MAX, 1)), 0, DRY_RUN_BUFFER_BYTES);
                 state.shard.attach_spill(Arc::new(log), SpillOptions { spills_all: false, copies_bytes_max: DRY_RUN_BUFFER_BYTES });
             }
-            SpillLog::of(state.shard)
+            (SpillLog::of(state.shard), state.settings.memory_bytes_max)
         });
+        let (log, memory_bytes_max) = log.await;
         // The snapshot of a full server can be slightly above its capacity.
         let fits = |space: &SpillSpace| links.live_bytes <= space.live_bytes_max() + space.limit_bytes / 32;
-        let log = log.await.filter(|log| is_dry_run || (is_only_reader && fits(&log.lock().space)));
+        let log = log.filter(|log| is_dry_run || fits(&log.lock().space));
+        if log.is_none() && links.live_bytes > 0 && memory_bytes_max > 0 {
+            // Every core reads the same manifest, once for each of its files.
+            static WARNING: Once = Once::new();
+            let mib = links.live_bytes.div_ceil(1 << 20);
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "disk-limit is missing or too small for the snapshot's {mib} MiB of cold data; maxmemory-policy evicts keys or \
+                     rejects writes if the rest exceeds maxmemory"
+                );
+            });
+        }
+        let log = log.filter(|_| is_dry_run || is_only_reader);
         let (adopted, others) = Default::default();
         Adopter { task: task.clone(), directory: directory.clone(), folder: folder.to_owned(), links, log, adopted, others }
     }
