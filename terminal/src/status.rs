@@ -283,7 +283,7 @@ impl Durability {
         }
         text += &match self.last_snapshot_s_ago {
             Some(seconds) => format!("; last snapshot {} ago", span(seconds)),
-            None => "; no snapshot yet".to_owned(),
+            None => "; no snapshot since the start".to_owned(),
         };
         if let Some(free) = self.disk_free_bytes {
             text += &format!("; disk has {} left", bytes(free));

@@ -122,6 +122,12 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
         )
     } else if live >= capacity / 10 * 9 {
         (Verdict::Advice, "When this space is used up, maxmemory-policy applies.", "restart with a higher --disk-limit")
+    } else if status == "ok" && facts.info.is("memory_full", "1") {
+        (
+            Verdict::Advice,
+            "Memory is full of data that cannot move to disk, such as keys, small values and large collections.",
+            "split the collections that `corewheel cli --memkeys` finds, or raise maxmemory",
+        )
     } else if reads >= READS_MIN && count("spill_read_p50_usec") > SLOW_READ_US {
         (Verdict::Advice, "Reads of cold data are slow.", "put the data directory on a local SSD, or raise maxmemory")
     } else if count("spill_blocking_reads") >= READS_MIN.max(reads) {
