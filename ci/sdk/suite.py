@@ -32,6 +32,7 @@ EXAMPLES = {
     "node typescript/examples/feature-flags.js": "checkout old, banner off\ncheckout new, banner on\n",
     "node typescript/examples/model-router.js": "small: HELLO\nlarge: AGAIN\n",
 }
+PRIORITIES = {"a": "?priority=-1", "b": "?priority=5", "c": ""}
 
 
 def lossy_proxy(port: Callable[[], int]) -> type[socketserver.BaseRequestHandler]:
@@ -50,6 +51,23 @@ def lossy_proxy(port: Callable[[], int]) -> type[socketserver.BaseRequestHandler
                         return seen.update(markers)
                     else:
                         self.request.sendall(data)
+
+    return Proxy
+
+
+def named_proxy(name: str, port: Callable[[], int]) -> type[socketserver.BaseRequestHandler]:
+    """Stands for a node. A request for the key `via_XY` fails if X or Y is its name, and otherwise reads a key that holds the name."""
+
+    class Proxy(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(ConnectionError), socket.create_connection((LOOPBACK, port())) as server:
+                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(65536):
+                    if source is server:
+                        self.request.sendall(data)
+                    elif re.search(f"via_.?{name}".encode(), data):
+                        return
+                    else:
+                        server.sendall(re.sub(rb"via_..", f"via_{name}_".encode(), data))
 
     return Proxy
 
@@ -166,22 +184,31 @@ class Sdks(unittest.TestCase):
         def url(port: int, scheme: str = "redis") -> str:
             return f"{scheme}://app:secret@{LOOPBACK}:{port}/{self.namespace}"
 
+        def http_url(port: int) -> str:
+            return f"http://{LOOPBACK}:{port}"
+
+        def ranked(to_url: Callable[[int], str], port: Callable[[], int]) -> str:
+            return ",".join(to_url(self.serve(named_proxy(name, port))) + query for name, query in PRIORITIES.items())
+
+        self.call_all([("KV.PUT", f"via_{name}_", name) for name in PRIORITIES])
         # RESP clients start at a follower. HTTP clients start at the leader, so that killing it makes them change node.
         nodes: list[Node] = [*cluster.followers(), cluster.leader()]
         return os.environ | {
             "SDK_URLS": ",".join(url(node.port) for node in nodes),
             "SDK_TLS_URLS": ",".join(url(node.spare_port, "rediss") for node in nodes),
             "SDK_CA_FILE": "tls.crt",
-            "SDK_HTTP_URLS": ",".join(f"http://{LOOPBACK}:{node.http_port}" for node in reversed(nodes)),
+            "SDK_HTTP_URLS": ",".join(http_url(node.http_port) for node in reversed(nodes)),
             "SDK_TOKEN": cluster.call("ACL", "ADDTOKEN", "app", "test").decode(),
             "SDK_LOSSY_URL": url(self.serve(lossy_proxy(lambda: cluster.leader().port))),
-            "SDK_LOSSY_HTTP_URL": f"http://{LOOPBACK}:{self.serve(lossy_proxy(lambda: cluster.leader().http_port))}",
-            "SDK_CONTROL_URL": f"http://{LOOPBACK}:{self.serve(Control)}",
+            "SDK_LOSSY_HTTP_URL": http_url(self.serve(lossy_proxy(lambda: cluster.leader().http_port))),
+            "SDK_RANKED_URLS": ranked(url, lambda: cluster.leader().port),
+            "SDK_RANKED_HTTP_URLS": ranked(http_url, lambda: cluster.leader().http_port),
+            "SDK_CONTROL_URL": http_url(self.serve(Control)),
         }
 
     def serve(self, handler: type[socketserver.BaseRequestHandler]) -> int:
         server = self.enterContext(http.server.ThreadingHTTPServer((LOOPBACK, 0), handler))
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         self.addCleanup(server.shutdown)
         return server.server_port
 

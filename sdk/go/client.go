@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -22,14 +21,14 @@ const pollMax = 10 * time.Second
 
 // Client is safe for concurrent use. Do not change its fields after the first request.
 type Client struct {
-	URLs      []string      // every node, as http[s]://[user:password@]host:port
+	URLs      []string      // every node, as http[s]://[user:password@]host:port[?priority=N]
 	Namespace string        // name or number
 	Token     string        // bearer token
 	HTTP      *http.Client  // default: http.DefaultClient
 	Timeout   time.Duration // limits one attempt; default 7 s
 	Retry     time.Duration // limits all attempts; default 30 s
 
-	generation atomic.Uint64 // selects the node
+	order nodeOrder
 }
 
 // Error is a failed request.
@@ -91,23 +90,24 @@ func route(segments ...any) string {
 }
 
 func call[T any](ctx context.Context, c *Client, r request) (reply T, err error) {
-	if len(c.URLs) == 0 {
-		return reply, errors.New("corewheel: Client.URLs is empty")
-	}
 	deadline := time.Now().Add(cmp.Or(c.Retry, 30*time.Second) + r.wait)
 	outcome := "unavailable"
 	for backoff := 5 * time.Millisecond; ; backoff = min(2*backoff, 400*time.Millisecond) {
-		generation := c.generation.Load()
-		err = c.send(ctx, c.URLs[generation%uint64(len(c.URLs))], r, &reply)
+		base, generation, err := c.order.pick(c.URLs)
+		if err != nil {
+			return reply, err
+		}
+		err = c.send(ctx, base, r, &reply)
 		switch Code(err) {
 		case "unavailable", "clusterdown", "loading", "away", "busy":
 		case "unknown", "lost", "late", "tryagain", "unblocked":
 			outcome = "unknown"
 		default:
+			c.order.succeeded(generation)
 			return reply, err
 		}
 		if ctx.Err() == nil {
-			c.generation.CompareAndSwap(generation, generation+1)
+			c.order.failed(generation)
 		}
 		mayRepeat := outcome == "unavailable" || r.idempotent || r.method == "GET"
 		if !mayRepeat || time.Now().After(deadline) || !sleep(ctx, backoff) {
@@ -166,7 +166,7 @@ func (c *Client) encode(ctx context.Context, base string, r request) (message *h
 	if c.Token != "" {
 		header.Set("Authorization", "Bearer "+c.Token)
 	}
-	target := strings.TrimSuffix(base, "/") + r.path + "?" + strings.ReplaceAll(query.Encode(), "+", "%20")
+	target := base + r.path + "?" + strings.ReplaceAll(query.Encode(), "+", "%20")
 	if message, err = http.NewRequestWithContext(ctx, r.method, target, bytes.NewReader(body)); err == nil {
 		message.Header = header
 	}

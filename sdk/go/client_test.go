@@ -47,6 +47,16 @@ func TestKeys(t *testing.T) {
 	equal(t, len(must(client.List(ctx, "many/"))), 1100)
 }
 
+func TestNodePriorities(t *testing.T) {
+	ranked, used := connect("SDK_RANKED_HTTP_URLS"), ""
+	for _, down := range []string{"00", "b0", "00", "c0", "bc"} {
+		used += string(must(ranked.Get(ctx, "via_"+down)).Value)
+	}
+	equal(t, used, "bccba")
+	_, err := (&corewheel.Client{URLs: []string{client.URLs[0] + "?priority=high"}}).Get(ctx, "k")
+	equal(t, strings.Contains(err.Error(), `"priority=high"`), true)
+}
+
 func TestLostReplies(t *testing.T) {
 	equal(t, code(lossy.Put(ctx, "once", []byte("lose_go_put"))), "unknown")
 	equal(t, must(client.Get(ctx, "once")).Version, 1)

@@ -26,6 +26,7 @@ final class ClientTest {
     public static void main(String[] arguments) throws Exception {
         mutatedJsonIsRejectedOrRoundTrips();
         keys();
+        nodePriorities();
         lostReplies();
         lockRenewsAndReportsLoss();
         jobs();
@@ -57,6 +58,19 @@ final class ClientTest {
         client.delete(key);
         fails("not_found", () -> client.get(key));
         equal(client.list("many/").size(), 1100);
+    }
+
+    private static void nodePriorities() {
+        var ranked = connect("SDK_RANKED_HTTP_URLS");
+        var used = new StringBuilder();
+        for (String down : List.of("00", "b0", "00", "c0", "bc")) used.append(new String(ranked.get("via_" + down).value(), UTF_8));
+        equal(used.toString(), "bccba");
+        try {
+            new Client(System.getenv("SDK_LOSSY_HTTP_URL") + "?priority=high");
+            throw new AssertionError("expected an invalid priority");
+        } catch (IllegalArgumentException error) {
+            equal(error.getMessage().endsWith("priority=high"), true);
+        }
     }
 
     private static void lostReplies() {

@@ -47,6 +47,12 @@ class ClientTest(unittest.TestCase):
         self.fails("NOPERM", lambda: self.client.call("CONFIG", "RESETSTAT"))
         self.assertRaisesRegex(ValueError, "namespace", Client, URLS + "shop")
 
+    def test_node_priorities(self) -> None:
+        with Client(os.environ["SDK_RANKED_URLS"]) as client:
+            entries = [client.keys.get(f"via_{down}") for down in ("00", "b0", "00", "c0", "bc")]
+        self.assertEqual(b"".join(entry.value for entry in entries if entry), b"bccba")
+        self.assertRaisesRegex(ValueError, "priority 'high'", Client, URLS + "?priority=high")
+
     def test_compaction(self) -> None:
         watch, mirror = self.keys.watch("c/"), self.keys.mirror("c/")
         self.assertEqual(next(mirror), {})

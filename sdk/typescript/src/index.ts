@@ -19,7 +19,7 @@ export class Client {
   readonly machines: Machines;
   private readonly transport: Transport;
 
-  /** `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace]`. */
+  /** `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`. */
   constructor(urls: string | string[] = "redis://127.0.0.1:6379", options: ClientOptions = {}) {
     this.transport = new Transport(typeof urls === "string" ? urls.split(",") : urls, options);
     this.keys = new Keys(this.transport);

@@ -3,6 +3,7 @@
 import { setTimeout } from "node:timers/promises";
 import type { ConnectionOptions } from "node:tls";
 import { Redis } from "ioredis";
+import { NodeOrder } from "./nodes.js";
 
 export type Bytes = string | Buffer;
 export type Argument = Bytes | number;
@@ -49,13 +50,12 @@ export class Transport {
   /** In a sharded cluster, the address that each store was last redirected to, and the connections to such addresses. */
   private readonly owners = new Map<string, string>();
   private readonly redirected = new WeakMap<Redis, string>();
+  private readonly order: NodeOrder;
   private running = 0;
-  /** Selects the node. Concurrent failures on one node advance it only once. */
-  private generation = 0;
   private closed = false;
 
   constructor(
-    private readonly urls: string[],
+    urls: string[],
     private readonly settings: ClientOptions,
   ) {
     const namespaces = urls.map((url) => (/^\s*rediss?:/.test(url) ? Number(new URL(url).pathname.slice(1)) : NaN));
@@ -63,6 +63,7 @@ export class Transport {
       throw new TypeError("expected at least one redis:// or rediss:// URL, and the same namespace number in all");
     }
     this.namespace = namespaces[0];
+    this.order = new NodeOrder(urls);
     this.warn = settings.onWarning ?? ((error) => console.warn(`corewheel: ${error}`));
   }
 
@@ -131,7 +132,7 @@ export class Transport {
     const store = storeOf(String(name), args);
     let uncertain = false;
     for (let backoffMs = 5; !this.closed; backoffMs = Math.min(backoffMs * 2, 400)) {
-      const [generation, owner] = [this.generation, this.owners.get(store)];
+      const [generation, owner] = [this.order.generation, this.owners.get(store)];
       let connection, error;
       try {
         connection = this.reuse(owner) ?? (await this.connect(owner));
@@ -167,7 +168,7 @@ export class Transport {
 
   private async connect(owner?: string): Promise<Redis> {
     const { timeoutMs = 3000, tls } = this.settings;
-    const url = new URL(this.urls[this.generation % this.urls.length]);
+    const url = new URL(this.order.url);
     // A redirect has no brackets around an IPv6 address.
     if (owner) url.host = owner.replace(/^(.*:.*):/, "[$1]:");
     const connection = new Redis(url.href, {
@@ -202,7 +203,8 @@ export class Transport {
   }
 
   private release(connection: Redis, generation: number): void {
-    if (generation !== this.generation) connection.disconnect();
+    this.order.succeeded(generation);
+    if (generation !== this.order.generation) connection.disconnect();
     else if (!this.subscribers.has(connection) && this.idle.add(connection).size > CONNECTIONS_MAX) {
       const [oldest] = this.idle;
       this.idle.delete(oldest);
@@ -211,8 +213,7 @@ export class Transport {
   }
 
   private advance(failedGeneration: number): void {
-    if (failedGeneration !== this.generation) return;
-    this.generation++;
+    if (!this.order.failed(failedGeneration)) return;
     for (const set of [this.idle, this.subscribers]) {
       for (const connection of set) connection.disconnect();
       set.clear();

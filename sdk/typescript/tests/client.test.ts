@@ -149,6 +149,15 @@ test("a group with a Python leader that crashes", async (t) => {
   ok(leadership.token > leader!.epoch && leadership.lost.aborted);
 });
 
+test("node priorities", async (t) => {
+  const ranked = new Client(env("RANKED_URLS"));
+  t.after(() => ranked.close());
+  let used = "";
+  for (const down of ["00", "b0", "00", "c0", "bc"]) used += (await ranked.keys.get(`via_${down}`))?.value;
+  deepEqual(used, "bccba");
+  throws(() => new Client(`${env("URLS")}?priority=high`), /priority "high"/);
+});
+
 test("addressing and topic filters", async () => {
   const [group, toA, toB] = [client.group("talk"), new Inbox(), new Inbox()];
   const a = await group.join("a", { onMessage: toA.put });

@@ -14,7 +14,7 @@ from ._transport import Argument, Closing, Transport
 class Client(Closing):
     """A client that threads may share. Create a new one after a fork.
 
-    `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace]`.
+    `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`.
     `timeout_ms` limits one attempt and `retry_ms` the search for a leader. `settings` go to redis-py's connections.
     """
 

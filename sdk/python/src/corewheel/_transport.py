@@ -15,6 +15,8 @@ import redis
 from redis import exceptions
 from redis.crc import key_slot
 
+from ._nodes import NodeOrder
+
 Argument = str | bytes | int
 log = logging.getLogger("corewheel")
 # Long polls last this long, which bounds the time to notice a stop request.
@@ -86,8 +88,7 @@ class Transport:
         self.namespace: int = self._nodes[0].get("db", 0)
         self._mutex = threading.Lock()
         self._idle: list[Link] = []
-        # Selects the node. Concurrent failures on one node advance it only once.
-        self._generation = 0
+        self._order = NodeOrder(urls)
         self._closed = False
         # In a sharded cluster, the address that each store was last redirected to.
         self._owners: dict[str, str] = {}
@@ -119,7 +120,7 @@ class Transport:
             nonlocal link
             while not stop.is_set():
                 with contextlib.suppress(exceptions.ConnectionError, exceptions.TimeoutError):
-                    while not stop.is_set() and link.generation == self._generation:
+                    while not stop.is_set() and link.generation == self._order.generation:
                         if link.connection.can_read(POLL_MS / 1000) and (push := link.connection.read_response())[0] == b"message":
                             deliver(push[2])
                 link.connection.disconnect()
@@ -131,13 +132,13 @@ class Transport:
 
     def close(self) -> None:
         self._closed = True
-        self._advance(self._generation)
+        self._advance(self._order.generation)
 
     def _request(self, command: Sequence[Argument], idempotent: bool, stop: threading.Event | None) -> tuple[Link, Any]:
         deadline, backoff_s, uncertain = time.monotonic() + self._retry_s, 0.005, False
         store = store_of(command)
         while not self._closed:
-            generation, link, owner = self._generation, None, self._owners.get(store)
+            generation, link, owner = self._order.generation, None, self._owners.get(store)
             try:
                 link = self._reuse(owner) or self._connect(generation, owner)
                 link.connection.send_command(*command)
@@ -175,7 +176,8 @@ class Transport:
         return None
 
     def _connect(self, generation: int, owner: str | None) -> Link:
-        settings = dict(self._nodes[generation % len(self._nodes)])
+        settings = dict(self._nodes[self._order.current])
+        settings.pop("priority", None)
         if owner:
             host, _, port = owner.rpartition(":")
             settings.update(host=host, port=int(port))
@@ -194,7 +196,8 @@ class Transport:
 
     def _release(self, link: Link) -> None:
         with self._mutex:
-            if link.generation == self._generation:
+            self._order.succeeded(link.generation)
+            if link.generation == self._order.generation:
                 self._idle.append(link)
                 if len(self._idle) > IDLE_CONNECTIONS_MAX:
                     self._idle.pop(0).connection.disconnect()
@@ -203,8 +206,7 @@ class Transport:
 
     def _advance(self, failed_generation: int) -> None:
         with self._mutex:
-            if failed_generation == self._generation:
-                self._generation += 1
+            if self._order.failed(failed_generation):
                 while self._idle:
                     self._idle.pop().connection.disconnect()
 

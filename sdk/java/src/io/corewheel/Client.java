@@ -28,7 +28,7 @@ public final class Client {
 
     private final Transport transport;
 
-    /** Takes the HTTP URL of every node. */
+    /** Takes the HTTP URL of every node, optionally with {@code ?priority=N}. */
     public Client(String... urls) {
         this(List.of(urls), "0", null);
     }

@@ -17,25 +17,21 @@ import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicInteger;
 
-/** Node selection and the retry policy. */
+/** Requests and the retry policy. */
 final class Transport {
     private static final Duration TIMEOUT = Duration.ofSeconds(7);
     private static final Duration RETRY = Duration.ofSeconds(30);
     private static final Set<String> NOT_EXECUTED = Set.of("unavailable", "clusterdown", "loading", "away", "busy");
     private static final Set<String> INTERRUPTED = Set.of("unknown", "lost", "late", "tryagain", "unblocked");
 
-    private final List<String> urls;
+    private final NodeOrder order;
     private final String namespace;
     private final String authorization;
     private final HttpClient http;
-    /** Selects the node. Concurrent failures on one node advance it only once. */
-    private final AtomicInteger generation = new AtomicInteger();
 
     Transport(List<String> urls, String namespace, String authorization, HttpClient http) {
-        if (urls.isEmpty()) throw new IllegalArgumentException("expected at least one URL");
-        this.urls = urls.stream().map(url -> url.replaceFirst("/$", "") + "/v1/").toList();
+        this.order = new NodeOrder(urls);
         this.namespace = namespace;
         this.authorization = authorization;
         this.http = http;
@@ -74,13 +70,19 @@ final class Transport {
         long deadline = System.nanoTime() + RETRY.plus(wait).toNanos();
         boolean uncertain = false;
         for (long backoffMs = 5; ; backoffMs = Math.min(2 * backoffMs, 400)) {
-            int current = generation.get();
+            var node = order.pick();
             try {
-                return send(request.uri(URI.create(urls.get(Math.floorMod(current, urls.size())) + target)).build(), TIMEOUT.plus(wait));
+                var reply = send(request.uri(URI.create(node.url() + "/v1/" + target)).build(), TIMEOUT.plus(wait));
+                order.succeeded(node);
+                return reply;
             } catch (CorewheelException error) {
-                if (INTERRUPTED.contains(error.code())) uncertain = true;
-                else if (!NOT_EXECUTED.contains(error.code())) throw error;
-                generation.compareAndSet(current, current + 1);
+                if (INTERRUPTED.contains(error.code())) {
+                    uncertain = true;
+                } else if (!NOT_EXECUTED.contains(error.code())) {
+                    order.succeeded(node);
+                    throw error;
+                }
+                order.failed(node);
                 if ((uncertain && !idempotent) || System.nanoTime() - deadline > 0) {
                     throw new CorewheelException(uncertain ? "unknown" : "unavailable", target + ": " + error.getMessage());
                 }
