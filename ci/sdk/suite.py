@@ -98,6 +98,10 @@ class Sdks(unittest.TestCase):
         self.call_all([("SM.CONFIG", "STORES", 4)])
         self.run_client(f"{PYTHON} python/tests/test_client.py -v")
 
+    def test_asyncio(self) -> None:
+        self.namespace = 5
+        self.run_client(f"{PYTHON} python/tests/test_asyncio.py -v")
+
     def test_typescript(self) -> None:
         self.namespace = 2
         self.call_all([("SM.CONFIG", "STORES", 4)])

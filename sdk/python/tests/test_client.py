@@ -1,5 +1,6 @@
 """These tests need the servers that ci/sdk/run starts."""
 
+import asyncio
 import os
 import threading
 import unittest
@@ -52,6 +53,21 @@ class ClientTest(unittest.TestCase):
             entries = [client.keys.get(f"via_{down}") for down in ("00", "b0", "00", "c0", "bc")]
         self.assertEqual(b"".join(entry.value for entry in entries if entry), b"bccba")
         self.assertRaisesRegex(ValueError, "priority 'high'", Client, URLS + "?priority=high")
+
+    def test_calls_inside_an_event_loop(self) -> None:
+        stop = threading.Event()
+        mirror = self.keys.mirror("loop/", stop=stop)
+
+        async def use() -> None:
+            with self.client.lock("in-loop") as lock:
+                self.assertIsInstance(lock.lost, threading.Event)
+                self.assertEqual(next(mirror), {})
+                self.keys.transact([lock.guard], {"loop/a": ""})
+
+        asyncio.run(use())
+        self.assertEqual(list(next(mirror)), ["loop/a"])
+        stop.set()
+        self.assertEqual(list(mirror), [])
 
     def test_compaction(self) -> None:
         watch, mirror = self.keys.watch("c/"), self.keys.mirror("c/")

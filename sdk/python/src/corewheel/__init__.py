@@ -1,11 +1,14 @@
-"""Client for Corewheel's versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds."""
+"""Client for Corewheel's versioned keys, locks, state machines, jobs and application clusters. Times are in milliseconds.
 
-from ._client import Client
-from ._groups import Group, GroupEvent, Leader, Member, Membership, Message
-from ._jobs import Attempt, Job, Policy, Queue
-from ._keys import Change, Comparison, Entry, Keys
-from ._leases import Lease, Lock, Signal
-from ._machines import Instance, MachineEvent, Machines, Transition
+This is the synchronous API. `corewheel.asyncio` has the same classes for an event loop.
+"""
+
+from ._blocking import Attempt, Client, Group, Keys, Lease, Lock, Machines, Membership, Queue
+from ._groups import GroupEvent, Leader, Member, Message
+from ._jobs import Job, Policy
+from ._keys import Change, Comparison, Entry
+from ._machines import Instance, MachineEvent, Transition
+from ._threads import Signal
 from ._transport import CorewheelError
 
 __all__ = [

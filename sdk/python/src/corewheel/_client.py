@@ -1,37 +1,44 @@
-"""The entry point."""
+"""The entry point of the asyncio API, which `_blocking` wraps for the synchronous one."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
+from ._closing import Closing, opening
+from ._event_loop import EventLoop
 from ._groups import Group
 from ._jobs import Queue
 from ._keys import Keys
 from ._leases import TTL_MS, Lease, Lock
 from ._machines import Machines
-from ._transport import Argument, Closing, Transport
+from ._runtime import Argument, Runtime
+from ._transport import Transport
 
 
 class Client(Closing):
-    """A client that threads may share. Create a new one after a fork.
+    """A client that the tasks of one event loop may share.
 
     `urls` lists every voter as `redis[s]://[user:password@]host:port[/namespace][?priority=N]`.
     `timeout_ms` limits one attempt and `retry_ms` the search for a leader. `settings` go to redis-py's connections.
     """
 
+    _new_runtime: Callable[[], Runtime] = EventLoop
+
     def __init__(
         self, urls: str | Sequence[str] = "redis://127.0.0.1:6379", *, timeout_ms: int = 3000, retry_ms: int = 30_000, **settings: Any
     ) -> None:
-        self._transport = Transport(urls.split(",") if isinstance(urls, str) else urls, timeout_ms, retry_ms, settings)
+        self._transport = Transport(self._new_runtime(), urls.split(",") if isinstance(urls, str) else urls, timeout_ms, retry_ms, settings)
         self.keys = Keys(self._transport)
         self.machines = Machines(self._transport)
 
-    def lease(self, ttl_ms: int = TTL_MS) -> Lease:
-        return Lease(self._transport, ttl_ms)
+    @opening
+    async def lease(self, ttl_ms: int = TTL_MS) -> Lease:
+        return await Lease._grant(self._transport, ttl_ms)
 
-    def lock(self, name: str, *, ttl_ms: int = TTL_MS, wait_ms: int | None = None) -> Lock:
+    @opening
+    async def lock(self, name: str, *, ttl_ms: int = TTL_MS, wait_ms: int | None = None) -> Lock:
         """Waits for the lock, in arrival order. Raises HELD after `wait_ms`."""
-        lease = self.lease(ttl_ms)
-        return Lock(self._transport, lease, ["LOCK.ACQUIRE", name, lease.id], wait_ms, lease.close)
+        lease = await self.lease(ttl_ms)
+        return await Lock._acquire(self._transport, lease, ["LOCK.ACQUIRE", name, lease.id], wait_ms, lease.close)
 
     def queue(self, name: str) -> Queue:
         return Queue(self._transport, name)
@@ -39,10 +46,10 @@ class Client(Closing):
     def group(self, name: str) -> Group:
         return Group(self._transport, name)
 
-    def call(self, *command: Argument, idempotent: bool = False) -> Any:
+    async def call(self, *command: Argument, idempotent: bool = False) -> Any:
         """Runs a command on the leader. It must not change the connection's state, as SELECT and MULTI do."""
-        return self._transport.call(*command, idempotent=idempotent)
+        return await self._transport.call(*command, idempotent=idempotent)
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Close leases, locks and memberships first, or they remain until they expire."""
-        self._transport.close()
+        await self._transport.close()

@@ -1,11 +1,11 @@
 """Versioned keys and watches."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from itertools import groupby
-from threading import Event
 from typing import Any, Literal, NamedTuple
 
-from ._transport import POLL_MS, Argument, CorewheelError, Transport, options
+from ._runtime import Argument, Flag
+from ._transport import POLL_MS, CorewheelError, Transport, options
 
 Comparison = tuple[Literal["VALUE", "VERSION", "CREATE", "MOD", "LEASE"], str, Literal["=", "!=", "<", ">"], Argument]
 
@@ -32,23 +32,23 @@ class Keys:
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
 
-    def get(self, key: str, *, revision: int | None = None) -> Entry | None:
-        reply = self._transport.call("KV.GET", key, *options(REV=revision), idempotent=True)
+    async def get(self, key: str, *, revision: int | None = None) -> Entry | None:
+        reply = await self._transport.call("KV.GET", key, *options(REV=revision), idempotent=True)
         return parse_entry(reply) if reply else None
 
-    def put(self, key: str, value: str | bytes, *, lease: int | None = None) -> int:
+    async def put(self, key: str, value: str | bytes, *, lease: int | None = None) -> int:
         """Returns the new revision."""
-        return int(self._transport.call("KV.PUT", key, value, *options(LEASE=lease))[0])
+        return int((await self._transport.call("KV.PUT", key, value, *options(LEASE=lease)))[0])
 
-    def delete(self, key: str, *, prefix: bool = False) -> int:
+    async def delete(self, key: str, *, prefix: bool = False) -> int:
         """Returns the number of keys deleted."""
-        return int(self._transport.call("KV.DEL", key, *options(PREFIX=prefix))[1])
+        return int((await self._transport.call("KV.DEL", key, *options(PREFIX=prefix)))[1])
 
-    def increment(self, key: str, by: int = 1, *, min: int | None = None, max: int | None = None, ttl_ms: int | None = None) -> int:
+    async def increment(self, key: str, by: int = 1, *, min: int | None = None, max: int | None = None, ttl_ms: int | None = None) -> int:
         """Returns the new value, or raises BOUNDS. The TTL starts when the key is created."""
-        return int(self._transport.call("KV.INCR", key, *options(BY=by, MIN=min, MAX=max, TTL=ttl_ms))[1])
+        return int((await self._transport.call("KV.INCR", key, *options(BY=by, MIN=min, MAX=max, TTL=ttl_ms)))[1])
 
-    def transact(self, conditions: Sequence[Comparison], writes: Mapping[str, str | bytes | None]) -> int | None:
+    async def transact(self, conditions: Sequence[Comparison], writes: Mapping[str, str | bytes | None]) -> int | None:
         """Applies the writes atomically; None deletes. Returns the revision, or None if a condition is false."""
         command: list[Argument] = ["KV.TXN"]
         for index, condition in enumerate(conditions):
@@ -56,32 +56,32 @@ class Keys:
         command.append("THEN")
         for key, value in writes.items():
             command += ["DEL", key] if value is None else ["PUT", key, value]
-        revision, succeeded, _ = self._transport.call(*command)
+        revision, succeeded, _ = await self._transport.call(*command)
         return revision if succeeded else None
 
-    def range(self, prefix: str) -> tuple[int, list[Entry]]:
+    async def range(self, prefix: str) -> tuple[int, list[Entry]]:
         """Returns a revision and all entries at that revision."""
-        revision, _, _, entries, cursor = self._transport.call("KV.RANGE", prefix, "PREFIX", idempotent=True)
+        revision, _, _, entries, cursor = await self._transport.call("KV.RANGE", prefix, "PREFIX", idempotent=True)
         stem = prefix.encode(errors="surrogateescape").rstrip(b"\xff")
         end = stem[:-1] + bytes([stem[-1] + 1 if stem else 0])
         while cursor:
-            *_, page, cursor = self._transport.call("KV.RANGE", cursor, "TO", end, "REV", revision, idempotent=True)
+            *_, page, cursor = await self._transport.call("KV.RANGE", cursor, "TO", end, "REV", revision, idempotent=True)
             entries += page
         return revision, [parse_entry(entry) for entry in entries]
 
-    def watch(self, prefix: str, *, start: int | None = None, stop: Event | None = None) -> Iterator[Change]:
-        """Yields each change once, from revision `start` or from this call. Raises COMPACTED if the history is gone."""
-        first = start or self._transport.call("KV.WATCH", prefix, "PREFIX", idempotent=True)[1]
-        return (change for changes in self._revisions(prefix, first, stop or Event()) for change in changes)
+    async def watch(self, prefix: str, *, start: int | None = None, stop: Flag | None = None) -> AsyncIterator[Change]:
+        """Returns an iterator of each change, from revision `start` or from this call. Raises COMPACTED if the history is gone."""
+        first = start or (await self._transport.call("KV.WATCH", prefix, "PREFIX", idempotent=True))[1]
+        return (change async for changes in self._revisions(prefix, first, stop) for change in changes)
 
-    def mirror(self, prefix: str, *, stop: Event | None = None) -> Iterator[Mapping[str, Entry]]:
+    async def mirror(self, prefix: str, *, stop: Flag | None = None) -> AsyncIterator[Mapping[str, Entry]]:
         """Yields the entries now and after each revision, in a mapping that is updated in place. Reloads after a compaction."""
         while True:
             try:
-                revision, loaded = self.range(prefix)
+                revision, loaded = await self.range(prefix)
                 entries = {entry.key: entry for entry in loaded}
                 yield entries
-                for changes in self._revisions(prefix, revision + 1, stop or Event()):
+                async for changes in self._revisions(prefix, revision + 1, stop):
                     for kind, entry in changes:
                         if kind == "put":
                             entries[entry.key] = entry
@@ -93,8 +93,9 @@ class Keys:
                 if error.code != "COMPACTED":
                     raise
 
-    def _revisions(self, prefix: str, start: int, stop: Event) -> Iterator[Iterator[Change]]:
-        while reply := self._transport.poll("KV.WATCH", prefix, "PREFIX", "FROM", start, "BLOCK", POLL_MS, stop=stop):
+    async def _revisions(self, prefix: str, start: int, stop: Flag | None) -> AsyncIterator[Iterator[Change]]:
+        while reply := await self._transport.poll("KV.WATCH", prefix, "PREFIX", "FROM", start, "BLOCK", POLL_MS, stop=stop):
             _, start, events = reply
             changes = (Change(event[0].decode(), parse_entry(event[1])) for event in events)
-            yield from (group for _, group in groupby(changes, lambda change: change.entry.mod_revision))
+            for _, group in groupby(changes, lambda change: change.entry.mod_revision):
+                yield group

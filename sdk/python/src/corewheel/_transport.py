@@ -1,14 +1,13 @@
 """Connections to the leader, and the retry policy. Each request has a connection to itself, so any request may block."""
 
 import contextlib
-import logging
 import math
 import random
 import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 import redis
@@ -16,9 +15,8 @@ from redis import exceptions
 from redis.crc import key_slot
 
 from ._nodes import NodeOrder
+from ._runtime import Argument, Connection, Flag, Runtime, Work, log
 
-Argument = str | bytes | int
-log = logging.getLogger("corewheel")
 # Long polls last this long, which bounds the time to notice a stop request.
 POLL_MS = 1000
 IDLE_CONNECTIONS_MAX = 64
@@ -55,37 +53,26 @@ class CorewheelError(Exception):
         return self.code in ("UNAVAILABLE", "UNKNOWN")
 
 
-class Closing:
-    """Calls `close` at the end of a `with` block."""
-
-    def close(self) -> None:
-        raise NotImplementedError
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
 class Link(NamedTuple):
-    connection: redis.Connection
+    connection: Connection
     generation: int
     # The address from a redirect, or None for a configured node.
     owner: str | None
 
 
 class Transport:
-    def __init__(self, urls: Sequence[str], timeout_ms: int, retry_ms: int, settings: dict[str, Any]) -> None:
+    def __init__(self, runtime: Runtime, urls: Sequence[str], timeout_ms: int, retry_ms: int, settings: dict[str, Any]) -> None:
+        self.runtime = runtime
         self._timeout_s, self._retry_s = timeout_ms / 1000, retry_ms / 1000
         fixed = {"protocol": 2, "decode_responses": False, "encoding_errors": "surrogateescape"}
         timeouts = {"socket_timeout": self._timeout_s + POLL_MS / 1000, "socket_connect_timeout": self._timeout_s}
-        self._nodes = [{**timeouts, **redis.connection.parse_url(url.strip()), **settings, **fixed} for url in urls]
+        self._nodes = [{**timeouts, **runtime.parse_url(url.strip()), **settings, **fixed} for url in urls]
         if len({node.get("db", 0) for node in self._nodes}) != 1:
             raise ValueError("expected at least one URL, and the same namespace in all")
         if not all(re.fullmatch(r"/?\d*\s*", urlsplit(url).path) or url.startswith("unix:") for url in urls):
             raise ValueError("the path of a URL must be a namespace number")
         self.namespace: int = self._nodes[0].get("db", 0)
+        # Guards the next two fields, and is never held across an `await`.
         self._mutex = threading.Lock()
         self._idle: list[Link] = []
         self._order = NodeOrder(urls)
@@ -93,64 +80,79 @@ class Transport:
         # In a sharded cluster, the address that each store was last redirected to.
         self._owners: dict[str, str] = {}
 
-    def call(self, *command: Argument, idempotent: bool = False, stop: threading.Event | None = None) -> Any:
-        link, reply = self._request(command, idempotent, stop)
-        self._release(link)
+    async def call(self, *command: Argument, idempotent: bool = False) -> Any:
+        """May wait behind other calls."""
+        async with self.runtime.admission:
+            return await self.request(*command, idempotent=idempotent)
+
+    async def request(self, *command: Argument, idempotent: bool, stop: Flag | None = None) -> Any:
+        """Runs at once, for long polls and renewals."""
+        link, reply = await self._retry(command, idempotent, stop)
+        await self._release(link)
         return reply
 
-    def poll(self, *command: Argument, stop: threading.Event) -> Any:
+    async def poll(self, *command: Argument, stop: Flag | None) -> Any:
         """Repeats a request through an outage of any length. Returns None if `stop` is set first."""
-        while not stop.is_set():
+        while not (stop and stop.is_set()):
             try:
-                return self.call(*command, idempotent=True, stop=stop)
+                return await self.request(*command, idempotent=True, stop=stop)
             except CorewheelError as error:
-                if stop.is_set():
+                if stop and stop.is_set():
                     break
                 if not error.is_outage:
                     raise
                 log.warning("retrying: %s", error)
         return None
 
-    def subscribe(self, channels: Sequence[str], deliver: Callable[[bytes], object], stop: threading.Event) -> Callable[[], None]:
+    async def subscribe(self, channels: Sequence[str], deliver: Callable[[bytes], Work[object]], stop: Flag) -> Work[None]:
         """Subscribes, and returns the receive loop. The loop changes node whenever requests do."""
         command = ("SUBSCRIBE", *channels)
-        link, _ = self._request(command, True, stop)
 
-        def receive() -> None:
-            nonlocal link
-            while not stop.is_set():
-                with contextlib.suppress(exceptions.ConnectionError, exceptions.TimeoutError):
-                    while not stop.is_set() and link.generation == self._order.generation:
-                        if link.connection.can_read(POLL_MS / 1000) and (push := link.connection.read_response())[0] == b"message":
-                            deliver(push[2])
-                link.connection.disconnect()
-                if not stop.is_set():
-                    link, _ = self._request(command, True, stop)
-            link.connection.disconnect()
+        async def receive(link: Link) -> None:
+            while True:
+                try:
+                    with contextlib.suppress(exceptions.ConnectionError, exceptions.TimeoutError):
+                        while not stop.is_set() and link.generation == self._order.generation:
+                            if (push := await link.connection.receive(POLL_MS / 1000)) and push[0] == b"message":
+                                await deliver(push[2])
+                finally:
+                    await link.connection.close()
+                if stop.is_set():
+                    return
+                link, _ = await self._retry(command, True, stop)
 
-        return receive
+        link, _ = await self._retry(command, True, stop)
+        return receive(link)
 
-    def close(self) -> None:
-        self._closed = True
-        self._advance(self._order.generation)
+    async def close(self) -> None:
+        try:
+            await self.runtime.drain()
+        finally:
+            self._closed = True
+            await self._advance(self._order.generation)
+            await self.runtime.close()
 
-    def _request(self, command: Sequence[Argument], idempotent: bool, stop: threading.Event | None) -> tuple[Link, Any]:
+    async def _retry(self, command: Sequence[Argument], idempotent: bool, stop: Flag | None) -> tuple[Link, Any]:
         deadline, backoff_s, uncertain = time.monotonic() + self._retry_s, 0.005, False
         store = store_of(command)
         while not self._closed:
             generation, link, owner = self._order.generation, None, self._owners.get(store)
             try:
-                link = self._reuse(owner) or self._connect(generation, owner)
-                link.connection.send_command(*command)
-                return link, link.connection.read_response()
+                link = await self._reuse(owner) or await self._connect(generation, owner)
+                return link, await link.connection.request(*command)
             except redis.RedisError as cause:
                 error = translate(cause)
+            except BaseException:
+                # After a cancellation or an interrupt, the reply may still arrive.
+                if link:
+                    await link.connection.close()
+                raise
             if error.code not in NOT_EXECUTED | INTERRUPTED:
                 if link:
-                    self._release(link)
+                    await self._release(link)
                 raise error
             if link:
-                link.connection.disconnect()
+                await link.connection.close()
                 uncertain |= error.code in INTERRUPTED
             self._owners.pop(store, None)
             if error.code == "MOVED":
@@ -158,24 +160,25 @@ class Transport:
                     self._owners.clear()
                 self._owners[store] = error.detail.split()[-1]
             elif not owner:
-                self._advance(generation)
-            time.sleep(random.uniform(backoff_s / 2, backoff_s))
+                await self._advance(generation)
+            await self.runtime.sleep(random.uniform(backoff_s / 2, backoff_s))
             backoff_s = min(backoff_s * 2, 0.4)
             if (uncertain and not idempotent) or time.monotonic() >= deadline or (stop and stop.is_set()):
                 raise CorewheelError("UNKNOWN" if uncertain else "UNAVAILABLE", f"{command[0]!s}: {error}")
         raise CorewheelError("CLOSED", "the client is closed")
 
-    def _reuse(self, owner: str | None) -> Link | None:
-        with self._mutex:
-            while link := next((idle for idle in reversed(self._idle) if idle.owner == owner), None):
+    async def _reuse(self, owner: str | None) -> Link | None:
+        while True:
+            with self._mutex:
+                if not (link := next((idle for idle in reversed(self._idle) if idle.owner == owner), None)):
+                    return None
                 self._idle.remove(link)
-                with contextlib.suppress(redis.RedisError):
-                    if not link.connection.can_read():
-                        return link
-                link.connection.disconnect()
-        return None
+            with contextlib.suppress(redis.RedisError):
+                if await link.connection.is_clean():
+                    return link
+            await link.connection.close()
 
-    def _connect(self, generation: int, owner: str | None) -> Link:
+    async def _connect(self, generation: int, owner: str | None) -> Link:
         settings = dict(self._nodes[self._order.current])
         settings.pop("priority", None)
         if owner:
@@ -183,32 +186,33 @@ class Transport:
             settings.update(host=host, port=int(port))
             if settings.pop("path", None):
                 del settings["connection_class"]
-        connection = settings.pop("connection_class", redis.Connection)(**settings)
+        connection = self.runtime.connection(settings)
         try:
             # A follower may be configured to serve stale reads. Unlike ROLE, HELLO needs no permission.
-            connection.send_command("HELLO", 2)
-            if fields(connection.read_response())["role"] != b"master":
+            if fields(await connection.request("HELLO", 2))["role"] != b"master":
                 raise exceptions.ReadOnlyError("the node is not the leader")
         except BaseException:
-            connection.disconnect()
+            await connection.close()
             raise
         return Link(connection, generation, owner)
 
-    def _release(self, link: Link) -> None:
+    async def _release(self, link: Link) -> None:
         with self._mutex:
             self._order.succeeded(link.generation)
             if link.generation == self._order.generation:
                 self._idle.append(link)
-                if len(self._idle) > IDLE_CONNECTIONS_MAX:
-                    self._idle.pop(0).connection.disconnect()
-            else:
-                link.connection.disconnect()
+                if len(self._idle) <= IDLE_CONNECTIONS_MAX:
+                    return
+                link = self._idle.pop(0)
+        await link.connection.close()
 
-    def _advance(self, failed_generation: int) -> None:
+    async def _advance(self, failed_generation: int) -> None:
         with self._mutex:
-            if self._order.failed(failed_generation):
-                while self._idle:
-                    self._idle.pop().connection.disconnect()
+            if not self._order.failed(failed_generation):
+                return
+            stale, self._idle = self._idle, []
+        for link in stale:
+            await link.connection.close()
 
 
 def store_of(command: Sequence[Argument]) -> str:
