@@ -29,6 +29,9 @@ EXAMPLES = {
     f"{PYTHON} python/examples/rate_limiter.py": "allowed 5 of 20\n",
     f"{PYTHON} python/examples/order_saga.py": "order of 40: confirmed, stock reserved\norder of 900: cancelled, stock released\n",
     f"{PYTHON} python/examples/federated_averaging.py": "y = 3.0x with 2 of 3 workers left\n",
+    f"{PYTHON} python/examples/swarm_controller.py": (
+        "summarize(research(queues)) summarize(research(locks)) summarize(research(watches))\n"
+    ),
     "node typescript/examples/feature-flags.js": "checkout old, banner off\ncheckout new, banner on\n",
     "node typescript/examples/model-router.js": "small: HELLO\nlarge: AGAIN\n",
 }
