@@ -112,6 +112,7 @@ class Sdks(unittest.TestCase):
 
     def test_go(self) -> None:
         self.namespace = 3
+        self.call_all([("SM.CONFIG", "STORES", 4)])
         self.add_two_pages_of_keys()
         self.run_client("go/client.test -test.v")
 
@@ -187,6 +188,11 @@ class Sdks(unittest.TestCase):
                 control(self.path[1:])
                 self.send_response_only(204)
                 self.end_headers()
+
+            def do_GET(self) -> None:
+                self.send_response_only(200)
+                self.end_headers()
+                self.wfile.write(http_url(cluster.leader().http_port).encode())
 
         def url(port: int, scheme: str = "redis") -> str:
             return f"{scheme}://app:secret@{LOOPBACK}:{port}/{self.namespace}"

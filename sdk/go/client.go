@@ -1,4 +1,4 @@
-// Package corewheel is a client for versioned keys, locks, state machines and jobs over Corewheel's REST API.
+// Package corewheel is a client for versioned keys, watches, locks, state machines and jobs over Corewheel's REST API.
 package corewheel
 
 import (
@@ -12,12 +12,18 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
 
 // Long polls last at most this long.
 const pollMax = 10 * time.Second
+
+var (
+	notExecuted = []string{"unavailable", "clusterdown", "loading", "away", "busy"}
+	interrupted = []string{"unknown", "lost", "late", "tryagain", "unblocked"}
+)
 
 // Client is safe for concurrent use. Do not change its fields after the first request.
 type Client struct {
@@ -90,30 +96,8 @@ func route(segments ...any) string {
 }
 
 func call[T any](ctx context.Context, c *Client, r request) (reply T, err error) {
-	deadline := time.Now().Add(cmp.Or(c.Retry, 30*time.Second) + r.wait)
-	outcome := "unavailable"
-	for backoff := 5 * time.Millisecond; ; backoff = min(2*backoff, 400*time.Millisecond) {
-		base, generation, err := c.order.pick(c.URLs)
-		if err != nil {
-			return reply, err
-		}
-		err = c.send(ctx, base, r, &reply)
-		switch Code(err) {
-		case "unavailable", "clusterdown", "loading", "away", "busy":
-		case "unknown", "lost", "late", "tryagain", "unblocked":
-			outcome = "unknown"
-		default:
-			c.order.succeeded(generation)
-			return reply, err
-		}
-		if ctx.Err() == nil {
-			c.order.failed(generation)
-		}
-		mayRepeat := outcome == "unavailable" || r.idempotent || r.method == "GET"
-		if !mayRepeat || time.Now().After(deadline) || !sleep(ctx, backoff) {
-			return reply, &Error{outcome, fmt.Sprintf("%s %s: %v", r.method, r.path, err), cmp.Or(ctx.Err(), err)}
-		}
-	}
+	err = c.retry(ctx, r, func(base string, _ uint64) error { return c.send(ctx, base, r, &reply) })
+	return reply, err
 }
 
 func (c *Client) do(ctx context.Context, r request) error {
@@ -121,31 +105,87 @@ func (c *Client) do(ctx context.Context, r request) error {
 	return err
 }
 
+func (c *Client) retry(ctx context.Context, r request, attempt func(base string, generation uint64) error) error {
+	deadline := time.Now().Add(cmp.Or(c.Retry, 30*time.Second) + r.wait)
+	outcome := "unavailable"
+	for backoff := 5 * time.Millisecond; ; backoff = min(2*backoff, 400*time.Millisecond) {
+		base, generation, err := c.order.pick(c.URLs)
+		if err != nil {
+			return err
+		}
+		if err = attempt(base, generation); !isOutage(err) {
+			c.order.succeeded(generation)
+			return err
+		}
+		if slices.Contains(interrupted, Code(err)) {
+			outcome = "unknown"
+		}
+		if ctx.Err() == nil {
+			c.order.failed(generation)
+		}
+		mayRepeat := outcome == "unavailable" || r.idempotent || r.method == "GET"
+		if !mayRepeat || time.Now().After(deadline) || !sleep(ctx, backoff) {
+			return &Error{outcome, fmt.Sprintf("%s %s: %v", r.method, r.path, err), cmp.Or(ctx.Err(), err)}
+		}
+	}
+}
+
+func isOutage(err error) bool {
+	return slices.Contains(notExecuted, Code(err)) || slices.Contains(interrupted, Code(err))
+}
+
+func (c *Client) timeout() time.Duration { return cmp.Or(c.Timeout, 7*time.Second) }
+
 func (c *Client) send(ctx context.Context, base string, r request, reply any) error {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, 7*time.Second)+r.wait)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout()+r.wait)
 	defer cancel()
-	message, err := c.encode(ctx, base, r)
+	body, err := c.open(ctx, base, r)
 	if err != nil {
 		return err
+	}
+	content, err := readAll(body)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(content, reply)
+}
+
+// open returns the body of a successful response.
+func (c *Client) open(ctx context.Context, base string, r request) (io.ReadCloser, error) {
+	message, err := c.encode(ctx, base, r)
+	if err != nil {
+		return nil, err
 	}
 	response, err := cmp.Or(c.HTTP, http.DefaultClient).Do(message)
 	var network *net.OpError
 	if errors.As(err, &network) && network.Op == "dial" {
-		return &Error{"unavailable", err.Error(), err}
+		return nil, &Error{"unavailable", err.Error(), err}
 	} else if err != nil {
-		return &Error{"unknown", err.Error(), err}
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	if err != nil {
-		return &Error{"unknown", err.Error(), err}
+		return nil, &Error{"unknown", err.Error(), err}
 	}
 	if response.StatusCode < 300 {
-		return json.Unmarshal(body, reply)
+		return response.Body, nil
 	}
+	content, err := readAll(response.Body)
+	if err != nil {
+		return nil, err
+	}
+	return nil, decodeError(content, "HTTP "+response.Status)
+}
+
+func readAll(body io.ReadCloser) ([]byte, error) {
+	defer body.Close()
+	content, err := io.ReadAll(body)
+	if err != nil {
+		return nil, &Error{"unknown", err.Error(), err}
+	}
+	return content, nil
+}
+
+func decodeError(problem []byte, fallback string) error {
 	failure := &Error{}
-	if json.Unmarshal(body, failure) != nil || failure.Code == "" {
-		return &Error{Code: "unknown", Detail: "HTTP " + response.Status}
+	if json.Unmarshal(problem, failure) != nil || failure.Code == "" {
+		return &Error{Code: "unknown", Detail: fallback}
 	}
 	return failure
 }

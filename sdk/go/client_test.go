@@ -3,6 +3,8 @@ package corewheel_test
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net/http"
 	"os"
 	"reflect"
@@ -20,6 +22,13 @@ func connect(variable string) *corewheel.Client {
 	return &corewheel.Client{URLs: strings.Split(os.Getenv(variable), ","), Namespace: "3", Token: os.Getenv("SDK_TOKEN")}
 }
 
+// atLeader returns a client that starts at the node that the next fault will hit.
+func atLeader() *corewheel.Client {
+	client := connect("SDK_HTTP_URLS")
+	client.URLs = append(client.URLs, string(must(io.ReadAll(must(http.Get(os.Getenv("SDK_CONTROL_URL"))).Body)))+"?priority=1")
+	return client
+}
+
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -34,6 +43,11 @@ func equal[T any](t *testing.T, got, want T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
+}
+
+func control(t *testing.T, action string) {
+	t.Helper()
+	equal(t, must(http.Post(os.Getenv("SDK_CONTROL_URL")+"/"+action, "", nil)).StatusCode, 204)
 }
 
 func TestKeys(t *testing.T) {
@@ -93,9 +107,78 @@ func TestJobs(t *testing.T) {
 	equal(t, must(client.Job(ctx, "q", id)).State, "cancelled")
 }
 
+func TestWatch(t *testing.T) {
+	watcher := must(client.Watch(ctx, "w/", 0))
+	value := []byte(strings.Repeat("\n\xff", 1<<19))
+	revision := must(client.Put(ctx, "w/a", value))
+	must(client.Put(ctx, "w0", nil))
+	equal(t, client.Delete(ctx, "w/a"), nil)
+	entry := corewheel.Entry{Key: []byte("w/a"), Value: value, CreateRevision: revision, ModRevision: revision, Version: 1}
+	equal(t, must(watcher.Next()), []corewheel.Change{{Type: "put", Entry: entry}})
+	deletion := must(watcher.Next())
+	equal(t, []any{deletion[0].Type, deletion[0].Entry.ModRevision}, []any{"delete", revision + 2})
+	watcher.Close()
+	_, err := watcher.Next()
+	equal(t, err, context.Canceled)
+
+	replay := must(client.Watch(ctx, "w/", revision+1))
+	defer replay.Close()
+	equal(t, must(replay.Next()), deletion)
+	control(t, "compact")
+	equal(t, code(client.Watch(ctx, "w/", revision)), "compacted")
+}
+
+// The callback kills the mirror's node and discards the history, so that the mirror cannot resume.
+func TestMirrorReloadsAfterCompaction(t *testing.T) {
+	defer control(t, "heal")
+	var sizes []int
+	done := errors.New("done")
+	err := atLeader().Mirror(ctx, "many/", func(entries map[string]corewheel.Entry) error {
+		switch sizes = append(sizes, len(entries)); len(sizes) {
+		case 1:
+			must(client.Put(ctx, "many/new", nil))
+		case 2:
+			equal(t, client.Delete(ctx, "many/new"), nil)
+		case 3:
+			control(t, "kill")
+			must(client.Get(ctx, "many/0"))
+			equal(t, client.Delete(ctx, "many/0"), nil)
+			equal(t, client.Delete(ctx, "many/1"), nil)
+			control(t, "compact")
+		default:
+			return done
+		}
+		return nil
+	})
+	equal(t, err, done)
+	equal(t, sizes, []int{1100, 1101, 1100, 1098})
+}
+
+func TestWatchesSurviveFailover(t *testing.T) {
+	equal(t, client.DefineMachine(ctx, "loop", 1, "states: [a]\ninitial: a\ntransitions: [{from: a, event: GO, to: a}]"), nil)
+	id := must(client.CreateInstance(ctx, corewheel.NewInstance{Machine: "loop"}))
+	for _, fault := range []string{"kill", "freeze"} {
+		watching := atLeader()
+		keys := must(watching.Watch(ctx, "f/", 0))
+		all := must(watching.WatchMachines(ctx, corewheel.MachineWatch{Machine: "loop"}))
+		one := must(watching.WatchMachines(ctx, corewheel.MachineWatch{InstanceID: id}))
+		for _, step := range []string{fault, "heal"} {
+			control(t, step)
+			must(client.Apply(ctx, id, corewheel.Event{Name: "GO", Key: fault + step, Payload: step}))
+			revision := must(client.Put(ctx, "f/key", nil))
+			equal(t, must(keys.Next())[0].Entry.ModRevision, revision)
+			for _, events := range [][]corewheel.MachineEvent{must(all.Next(ctx)), must(one.Next(ctx))} {
+				equal(t, []any{len(events), events[0].InstanceID, string(events[0].Payload)}, []any{1, id, `"` + step + `"`})
+			}
+			all = must(watching.WatchMachines(ctx, corewheel.MachineWatch{Machine: "loop", From: all.Position()}))
+		}
+		keys.Close()
+	}
+}
+
 func TestLockSurvivesFailover(t *testing.T) {
 	lock := must(client.Lock(ctx, "long", time.Minute, 0))
-	equal(t, must(http.Post(os.Getenv("SDK_CONTROL_URL")+"/kill", "", nil)).StatusCode, 204)
+	control(t, "kill")
 	equal(t, code(client.Lock(ctx, "long", time.Minute, 0)), "held")
 	equal(t, lock.Unlock(ctx), nil)
 	equal(t, must(client.Lock(ctx, "long", time.Minute, 0)).Token > lock.Token, true)

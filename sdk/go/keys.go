@@ -37,17 +37,23 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 
 // List returns all entries under a prefix, at one revision.
 func (c *Client) List(ctx context.Context, prefix string) (entries []Entry, err error) {
+	_, entries, err = c.list(ctx, prefix)
+	return entries, err
+}
+
+func (c *Client) list(ctx context.Context, prefix string) (revision int64, entries []Entry, err error) {
 	type page struct {
-		Entries []Entry
-		Cursor  string
+		Revision int64
+		Entries  []Entry
+		Cursor   string
 	}
 	query := object{"prefix": prefix, "limit": 1000}
 	for query["cursor"] != "" {
 		reply, err := call[page](ctx, c, request{method: "GET", path: route("kv"), query: query})
 		if err != nil {
-			return nil, err
+			return 0, nil, err
 		}
-		entries, query["cursor"] = append(entries, reply.Entries...), reply.Cursor
+		revision, entries, query["cursor"] = reply.Revision, append(entries, reply.Entries...), reply.Cursor
 	}
-	return entries, nil
+	return revision, entries, nil
 }
