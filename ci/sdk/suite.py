@@ -25,6 +25,7 @@ from judge.resp import encode
 from judge.sharded import ShardedCluster
 
 PYTHON = "venv/bin/python"
+RUST_TESTS = "cargo test --locked --manifest-path rust/Cargo.toml --test client -- --test-threads=1"
 EXAMPLES = {
     f"{PYTHON} python/examples/rate_limiter.py": "allowed 5 of 20\n",
     f"{PYTHON} python/examples/order_saga.py": "order of 40: confirmed, stock reserved\norder of 900: cancelled, stock released\n",
@@ -76,13 +77,15 @@ def named_proxy(name: str, port: Callable[[], int]) -> type[socketserver.BaseReq
 
 
 class Sharded(unittest.TestCase):
-    def test_examples_follow_redirects(self) -> None:
+    def test_clients_follow_redirects(self) -> None:
         """The clients know only a group that owns nothing."""
         with ShardedCluster(os.environ["COREWHEEL"], groups=2, nodes=1, password="secret") as cluster:
             url = f"redis://default:secret@{cluster.groups['g1'].leader().address}/1"
             for command, expected in EXAMPLES.items():
                 with self.subTest(command):
                     self.assertEqual(subprocess.check_output([*command.split(), url], text=True, timeout=120), expected)
+            rust = subprocess.check_output([*RUST_TESTS.split(), "basic_"], env=os.environ | {"SDK_URLS": url}, text=True, timeout=240)
+            self.assertIn(" 4 passed", rust)
 
 
 class Sdks(unittest.TestCase):
@@ -120,6 +123,11 @@ class Sdks(unittest.TestCase):
         self.namespace = 4
         self.add_two_pages_of_keys()
         self.run_client("java -XX:TieredStopAtLevel=1 -cp packages/*:java io.corewheel.ClientTest")
+
+    def test_rust(self) -> None:
+        self.namespace = 6
+        self.call_all([("SM.CONFIG", "STORES", 4)])
+        self.run_client(RUST_TESTS)
 
     def test_examples(self) -> None:
         urls = self.environment()["SDK_URLS"]
@@ -209,7 +217,7 @@ class Sdks(unittest.TestCase):
         return os.environ | {
             "SDK_URLS": ",".join(url(node.port) for node in nodes),
             "SDK_TLS_URLS": ",".join(url(node.spare_port, "rediss") for node in nodes),
-            "SDK_CA_FILE": "tls.crt",
+            "SDK_CA_FILE": os.path.abspath("tls.crt"),
             "SDK_HTTP_URLS": ",".join(http_url(node.http_port) for node in reversed(nodes)),
             "SDK_TOKEN": cluster.call("ACL", "ADDTOKEN", "app", "test").decode(),
             "SDK_LOSSY_URL": url(self.serve(lossy_proxy(lambda: cluster.leader().port))),

@@ -1,0 +1,63 @@
+//! The error type, and its codes for failures that the server did not report.
+
+use std::fmt;
+
+use redis::{ErrorKind, ParsingError, RedisError};
+
+/// The result of a request.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// A failed request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    code: String,
+    detail: String,
+}
+
+impl Error {
+    pub(crate) fn new(code: &str, detail: impl fmt::Display) -> Error {
+        Error { code: code.to_owned(), detail: detail.to_string() }
+    }
+
+    /// The server's error code, `UNAVAILABLE` (not executed), `UNKNOWN` (possibly executed), `HELD` (a lock has another holder),
+    /// `INVALID` (a bad URL or setting) or `BADREPLY` (a reply of an unexpected type).
+    pub fn code(&self) -> &str {
+        &self.code
+    }
+
+    /// The message without the code.
+    pub fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// Whether the code is `UNAVAILABLE` or `UNKNOWN`.
+    pub fn is_outage(&self) -> bool {
+        matches!(self.code(), "UNAVAILABLE" | "UNKNOWN")
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.code, self.detail)
+    }
+}
+
+impl std::error::Error for Error {}
+
+pub(crate) fn translate(error: RedisError) -> Error {
+    let detail = error.detail().unwrap_or_default();
+    match error.code() {
+        Some("WRONGPASS") => Error::new("NOAUTH", detail),
+        Some(code) => Error::new(code, detail),
+        None if error.kind() == ErrorKind::Client => Error::new("INVALID", error),
+        None => disconnected(error),
+    }
+}
+
+pub(crate) fn disconnected(cause: impl fmt::Display) -> Error {
+    Error::new("DISCONNECTED", cause)
+}
+
+pub(crate) fn bad_reply(cause: impl Into<ParsingError>) -> Error {
+    Error::new("BADREPLY", cause.into())
+}
