@@ -229,7 +229,7 @@ class Spill(unittest.TestCase):
 
     def test_data_that_cannot_spill_is_explained(self) -> None:
         self.start("--durability", "none")
-        self.assertIn("OOM", self.run_all(["HSET", "results", index, value_of(index)] for index in range(KEYS // 2))[-1])
+        self.assertIn("OOM", str(self.run_all(["HSET", "results", index, value_of(index)] for index in range(KEYS // 2))[-1]))
         wait_for("the advice", lambda: "cannot move to disk" in self.tool("doctor", "--port", self.server.port).stdout)
 
     def test_bad_settings_are_refused(self) -> None:
