@@ -53,7 +53,8 @@ def start_haproxy(stack: contextlib.ExitStack, cluster: ReplicaSet) -> int:
     """Runs the shipped configuration with local addresses, and returns its port."""
     port = cluster.nodes[0].spare_port
     config = (ROOT / "packaging/docker/haproxy.cfg").read_text().replace("bind :6379", f"bind 127.0.0.1:{port}")
-    config = re.sub(r"^ +server .*\n", "", config, flags=re.MULTILINE)
+    # The section for the other protocols binds fixed ports.
+    config = re.sub(r"^ +server .*\n", "", config.split("\nlisten any\n")[0] + "\n", flags=re.MULTILINE)
     config += "".join(f"    server n{node.port} {node.address} port {node.http_port}\n" for node in cluster.nodes)
     path = cluster.root / "haproxy.cfg"
     path.write_text(config)
