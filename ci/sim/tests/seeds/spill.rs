@@ -11,6 +11,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 const DATA_BYTES: u64 = 2 << 20;
+/// Further memory for a server with a WAL. On two cores, its buffers alone can take more than [`DATA_BYTES`].
+const WAL_BYTES: u64 = 1 << 20;
 const DISK_BYTES: u64 = 16 << 20;
 const CLIENTS: usize = 4;
 /// With values of 6 KiB on average, the data takes half of the disk limit.
@@ -22,7 +24,9 @@ struct Run {
     rng: Rng,
     clients: Vec<Client>,
     values: BTreeMap<u64, Vec<u8>>,
-    memory_bytes: u64,
+    idle_core_bytes: u64,
+    /// What `maxmemory` allows beyond the memory of the idle cores.
+    room_bytes: u64,
     refused: usize,
 }
 
@@ -42,12 +46,20 @@ impl Run {
         let mut world = World::new(recipe);
         world.recover();
         let clients = (0..CLIENTS).map(|_| world.client()).collect();
-        let mut run = Run { world, rng: Rng::new(seed), clients, values: BTreeMap::new(), memory_bytes: 0, refused: 0 };
+        let (cores, room_bytes) = (world.cores.len() as u16, DATA_BYTES + if durability == "none" { 0 } else { WAL_BYTES });
+        let mut run = Run { world, rng: Rng::new(seed), clients, values: BTreeMap::new(), idle_core_bytes: 0, room_bytes, refused: 0 };
         run.world.pass(Duration::from_millis(200));
-        run.memory_bytes = run.count("used_memory") + DATA_BYTES;
-        run.world.settings_mut().memory_bytes_max = run.memory_bytes;
-        run.world.ask(&mut run.clients[0], &format!("CONFIG SET maxmemory {}", run.memory_bytes));
+        run.idle_core_bytes = run.count("used_memory") / u64::from(cores);
+        let bytes_max = run.limit_memory(cores);
+        run.world.ask(&mut run.clients[0], &format!("CONFIG SET maxmemory {bytes_max}"));
         run
+    }
+
+    /// Sets and returns the `maxmemory` of the next start, which leaves the same room on any number of cores.
+    fn limit_memory(&mut self, cores: u16) -> u64 {
+        let bytes_max = u64::from(cores) * self.idle_core_bytes + self.room_bytes;
+        self.world.settings_mut().memory_bytes_max = bytes_max;
+        bytes_max
     }
 
     fn count(&mut self, field: &str) -> u64 {
@@ -211,10 +223,12 @@ fn a_power_loss_during_compaction_loses_nothing() {
 
         run.world.cores.clear();
         run.world.net.disk(0).lose_power();
-        run.world.restart(2 - seed as u16 % 2);
+        let cores = 2 - seed as u16 % 2;
+        run.limit_memory(cores);
+        run.world.restart(cores);
         while !run.world.cores.iter().all(|core| core.is_serving()) {
             run.world.pass(Duration::from_micros(100));
-            assert!(run.shard_bytes() < run.memory_bytes + DATA_BYTES / 2, "loading is over the memory limit; seed {seed}");
+            assert!(run.shard_bytes() < run.room_bytes + DATA_BYTES / 2, "loading is over the memory limit; seed {seed}");
         }
         run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
         run.read_all();

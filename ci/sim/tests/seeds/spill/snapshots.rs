@@ -12,7 +12,7 @@ impl Run {
     /// A server with about twice its memory in data.
     fn filled(seed: u64, durability: &str) -> Run {
         let mut run = Run::new(seed, durability);
-        run.work(60);
+        run.work((60 * run.room_bytes / DATA_BYTES) as usize);
         run
     }
 
@@ -34,7 +34,9 @@ impl Run {
     fn lose_power(&mut self, changes_cores: bool) {
         // Loading then lasts for several periodic ticks.
         self.set_disk(DiskOptions { latency_ns: 1_000_000..=8_000_000, ..DiskOptions::default() });
-        self.world.power_cycle(1 + (self.world.seed as u16 + u16::from(changes_cores)) % 2);
+        let cores = 1 + (self.world.seed as u16 + u16::from(changes_cores)) % 2;
+        self.limit_memory(cores);
+        self.world.power_cycle(cores);
         self.set_disk(DiskOptions::default());
         self.clients = (0..CLIENTS).map(|_| self.world.client()).collect();
     }
@@ -64,16 +66,13 @@ fn adopted_segments_are_compacted_within_the_limits() {
             run.ask("BGSAVE");
             run.work(30);
             run.world.pass(Duration::from_secs(1));
-            // A second core needs memory of its own.
-            run.memory_bytes += if changes_cores && seed % 2 == 0 { run.memory_bytes - DATA_BYTES } else { 0 };
-            run.world.settings_mut().memory_bytes_max = run.memory_bytes;
             run.lose_power(changes_cores);
         }
         run.work(120);
         run.read_all();
         assert_eq!(run.refused, 0, "seed {seed}");
         assert!(run.count("spill_compactions") > 0 && run.count("spill_snapshot_bytes") > 0, "seed {seed}");
-        assert!(run.count("spill_file_bytes") <= DISK_BYTES && run.shard_bytes() < run.memory_bytes + DATA_BYTES / 4, "seed {seed}");
+        assert!(run.count("spill_file_bytes") <= DISK_BYTES && run.shard_bytes() < run.room_bytes + DATA_BYTES / 4, "seed {seed}");
     }
 }
 
