@@ -117,6 +117,19 @@ pub fn delays_maintenance(spiller: Option<&Spiller>) -> bool {
     spiller.is_some_and(|spiller| spiller.was_behind)
 }
 
+impl Account {
+    fn new(log: SpillLog) -> Account {
+        Account {
+            log: Arc::new(log),
+            used_bytes: AtomicUsize::new(0),
+            can_spill: AtomicBool::new(true),
+            is_away: AtomicBool::new(false),
+            promotions: AtomicU64::new(0),
+            write_stalls: AtomicU64::new(0),
+        }
+    }
+}
+
 impl Shared {
     /// The cores that can spill now.
     fn spillers(&self) -> impl Iterator<Item = &Account> {
@@ -172,14 +185,7 @@ impl Spiller {
         let budget_bytes = budget_bytes.clamp(READ_BUDGET_BYTES_MIN, READ_BUDGET_BYTES_MAX) as usize;
         let shared = shared.0.get_or_init(|| {
             let space = Arc::new(SpillSpace::new(limit_bytes, core_count));
-            let account = |core| Account {
-                log: Arc::new(SpillLog::new(space.clone(), core, budget_bytes)),
-                used_bytes: AtomicUsize::new(0),
-                can_spill: AtomicBool::new(true),
-                is_away: AtomicBool::new(false),
-                promotions: AtomicU64::new(0),
-                write_stalls: AtomicU64::new(0),
-            };
+            let account = |core| Account::new(SpillLog::new(space.clone(), core, budget_bytes));
             Arc::new(Shared { accounts: (0..core_count).map(account).collect(), space })
         });
         let log = shared.accounts[usize::from(core.0)].log.clone();
@@ -357,5 +363,21 @@ impl Spiller {
 
     fn account(&self) -> &Account {
         &self.shared.accounts[self.core]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_is_available_only_while_data_can_spill() {
+        let (spill, space) = (SharedSpill::default(), Arc::new(SpillSpace::new(1 << 30, 1)));
+        assert_eq!(spill.available_bytes((30, 100)), 70);
+        let (disk_bytes, accounts) = (space.live_bytes_max(), [Account::new(SpillLog::new(space.clone(), 0, 0))].into());
+        let shared = spill.0.get_or_init(|| Arc::new(Shared { space, accounts }));
+        assert_eq!([(30, 100), (30, 0)].map(|memory| spill.available_bytes(memory)), [70 + disk_bytes, 0]);
+        shared.accounts[0].can_spill.store(false, Relaxed);
+        assert_eq!(spill.available_bytes((30, 100)), 70);
     }
 }
