@@ -1,0 +1,66 @@
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { test } from "node:test";
+import { startServer } from "../harness.js";
+import { act, audit, click, demo, dialog, enter, follow, open, page, row, see, submit } from "../session.js";
+
+test("administration", async () => {
+  await open("/admin?filter=maxmemory");
+  await act("Edit", { Value: "allkeys-lfu" }, row("noeviction"));
+  await row("allkeys-lfu").getByText("runtime").waitFor();
+  await audit("settings");
+  await follow("Namespaces");
+  await act("New namespace", { Name: "billing", "Key limit": "500" });
+  await act("Edit", { "Key limit": "700" }, row("billing"));
+  await see("/ 700");
+  await audit("namespaces");
+  await act("Delete", {}, row("billing"));
+  await assert.rejects(demo.call("NAMESPACE", "INFO", "billing"));
+  await follow("Users and tokens");
+  await act("New user", { Name: "reader", "ACL rules": "on ~product:* +@read" });
+  await act("New token", { Name: "laptop" });
+  const token = await dialog.locator("pre").innerText();
+  await click("Close");
+  await audit("users");
+
+  await click("Sign in");
+  await page.getByLabel("Username").fill("");
+  await enter("Password or token", token);
+  await see("Permission denied");
+  await open("/data?key=product:1001&prefix=product");
+  await click("Delete key");
+  await submit({}, /Permission denied/);
+  await demo.call("ACL", "DELTOKEN", "reader", "laptop");
+  await submit({}, /Password or token/);
+  await page.reload();
+});
+
+test("login over TLS, and a server restart", async (context) => {
+  const dir = mkdtempSync(`${tmpdir()}/console-`);
+  context.after(() => rmSync(dir, { recursive: true }));
+  execFileSync("openssl", "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout key -out cert".split(" "), {
+    cwd: dir,
+    stdio: "ignore",
+  });
+  const flags = "server --bind 127.0.0.1 --port 0 --grpc-port off --requirepass secret --tls-auth-clients no".split(" ");
+  flags.push("--tls-cert-file", `${dir}/cert`, "--tls-key-file", `${dir}/key`, "--http-port");
+  let server = await startServer(...flags, "0");
+  context.after(() => server.stop());
+  const { port } = new URL(server.origin);
+  await page.goto(`https://127.0.0.1:${port}/console#/admin?filter=bind`);
+  await enter("Password or token", "wrong");
+  await see("invalid username-password");
+  await audit("login");
+  await enter("Password or token", "secret");
+  await see("--bind");
+  await server.stop();
+  await follow("Data");
+  await see("Disconnected from the server");
+  await audit("disconnected");
+  server = await startServer(...flags, port);
+  await see("No keys");
+  await click("Sign out");
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});

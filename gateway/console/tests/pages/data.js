@@ -1,0 +1,86 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { act, audit, click, demo, enter, follow, open, page, see, submit } from "../session.js";
+
+test("data: browsing, paging and links", async () => {
+  await open("/data");
+  await page.locator("tbody a").first().waitFor();
+  const first = await page.locator("tbody a").first().innerText();
+  await click("Next");
+  await page.getByText(first, { exact: true }).waitFor({ state: "detached" });
+  await click("Previous");
+  await see(first);
+  await page.keyboard.press("/");
+  await page.keyboard.type("product:\n");
+  await follow("product:1001");
+  await page.reload();
+  await see("Keyboard");
+  await audit("data");
+  await enter("Namespace", "staging");
+  await see("No keys");
+});
+
+for (const [type, inputs, edited, read, expected] of /** @type {const} */ ([
+  ["string", { Value: "first" }, { Value: "25" }, ["GET"], "25"],
+  ["hash", { Field: "first", Value: "1" }, { Value: "25" }, ["HGETALL"], ["first", "25"]],
+  ["list", { Value: "first" }, { Value: "25" }, ["LRANGE", "0", "-1"], ["25"]],
+  ["set", { Member: "first" }, null, ["SMEMBERS"], ["first"]],
+  ["zset", { Member: "first", Score: "1" }, { Score: "25" }, ["ZSCORE", "first"], "25"],
+  ["ReJSON-RL", { Value: '{"a": [1]}' }, { Value: "25" }, ["JSON.GET"], "25"],
+  ["stream", { Field: "first", Value: "1" }, null, ["XLEN"], 1],
+])) {
+  test(`data: editing a ${type}`, async () => {
+    const key = `edit:${type}`;
+    await open("/data?prefix=edit");
+    await act("New key", { Key: key, Type: type });
+    await submit(inputs);
+    await act("Set TTL", { Seconds: "86400" });
+    if (edited) {
+      await act("Edit", edited);
+      await see(/^25$/);
+    }
+    assert.deepEqual(await demo.call(read[0], key, ...read.slice(1)), expected);
+    assert.ok((await demo.call("TTL", key)) > 0);
+    await act(["string", "ReJSON-RL"].includes(type) ? "Delete key" : "Remove");
+    assert.equal(await demo.call(type === "stream" ? "XLEN" : "EXISTS", key), 0);
+  });
+}
+
+test("data: markup, binary and large values stay text", async () => {
+  const markup = "<b id=parsed>bold</b>";
+  await demo.call("MSET", markup, markup, { base64: "PP8=" }, { base64: "AP8NCg==" });
+  await demo.call("SETRANGE", "<large", "20000000", "end");
+  await open("/data?prefix=<");
+  await follow(markup);
+  await page.locator("pre", { hasText: markup }).waitFor();
+  assert.equal(await page.locator("#parsed").count(), 0);
+  await click("Delete key");
+  await page.keyboard.press("Enter");
+  assert.equal(await demo.call("APPEND", markup, "!"), markup.length + 1, "Cancel has the focus");
+  await click("Edit");
+  await submit({ Value: "stale" }, /has changed since/);
+  await audit("dialog");
+  await page.keyboard.press("Escape");
+  await follow("<\\xff");
+  await see("\\x00\\xff\\x0d\\x0a");
+  await act("Edit", { Value: "\\xfe\\x0d" });
+  assert.deepEqual(await demo.call("GET", { base64: "PP8=" }), { base64: "/g0=" });
+  await follow("<large");
+  await click("Next");
+  await see("65,537–131,072");
+});
+
+test("data: commands", async () => {
+  await open("/data/commands");
+  await enter("Command", "HMGET product:1002 name none");
+  await see('1) "Monitor"');
+  await enter("Command", "flushall");
+  await click("Cancel");
+  await enter("Command", "GET product:1002");
+  await see("WRONGTYPE");
+  await page.keyboard.press("ArrowUp");
+  assert.equal(await page.getByLabel("Command", { exact: true }).inputValue(), "GET product:1002");
+  await page.getByLabel("Command", { exact: true }).fill("set");
+  await see("SET key value [NX | XX");
+  await audit("commands");
+});

@@ -1,0 +1,104 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { act, audit, click, demo, enter, follow, open, page, row, see, submit } from "../session.js";
+
+test("coordination", async () => {
+  await open("/coordination");
+  await follow("/config/workers");
+  await act("Edit", { Value: "sixteen" });
+  await row("sixteen").waitFor();
+  assert.deepEqual(await page.locator("td > code").allInnerTexts(), ["4", "8", "sixteen"]);
+  await audit("coordination");
+  await follow("Watch");
+  await see("Live");
+  await demo.call("KV.PUT", "/config/mode", "watched");
+  await see("watched");
+  await audit("watch");
+  await follow("Locks and elections");
+  await see("node-1");
+  await audit("locks");
+  await act("Release", {}, row("/locks/migration"));
+  assert.equal((await demo.call("ELECTION.LEADER", "/locks/migration"))[1], null);
+  await follow("1");
+  await see("/services/api/node-1");
+  await audit("leases");
+  await act("Revoke");
+  await follow("Locks and elections");
+  await see("node-2");
+});
+
+test("state machines", async () => {
+  await open("/machines");
+  await follow("order");
+  await page.locator("tbody a", { hasText: "order-" }).first().click();
+  await see("Timeline");
+  await audit("machine");
+  await click("Edit definition");
+  await see(/^Valid$/);
+  await audit("editor");
+  await follow("All machines");
+  await click("New machine");
+  await page.getByLabel("Name", { exact: true }).fill("ticket");
+  const source = page.getByLabel("Definition (JSON or YAML)");
+  const valid = await source.inputValue();
+  await source.fill(valid.replace("to: closed", "to: nowhere"));
+  await row("nowhere").waitFor();
+  await source.fill(valid);
+  await click("Save as version 1");
+  await act("New instance", { ID: "ticket/1" });
+  await act("Apply event", { Event: "CLOSE", "Payload (JSON)": '{"id": 9007199254740993}' });
+  await page.locator(".timeline li", { hasText: "9007199254740993" }).waitFor();
+  await page.getByRole("link", { name: "closed 1" }).waitFor();
+  await audit("timeline");
+  await click("Edit definition");
+  await click("Save as version 2");
+  await see("v2");
+});
+
+test("search", async () => {
+  await demo.call("HSET", "book:1", "title", "<b>Dune</b>", "year", "1965");
+  await demo.call("HSET", "book:2", "title", "Emma", "year", "1815");
+  await open("/search");
+  await see("products");
+  await act("New index", { Name: "books", "Key prefix": "book:", Fields: "title TEXT\nyear NUMERIC" });
+  await see("2 documents");
+  await enter("Query", "@year:[1900 2000]");
+  await see("1 document");
+  await see("<b>Dune</b>");
+  await audit("search");
+  await enter("Query", "@author:{x}");
+  await see("unknown field 'author'");
+  await act("Drop index");
+  assert.deepEqual(await demo.call("FT._LIST"), ["products"]);
+});
+
+test("jobs", async () => {
+  await open("/jobs");
+  await see("reports");
+  await audit("queues");
+  await follow("1 dead");
+  await follow("#3");
+  await see("550 mailbox unavailable");
+  await audit("jobs");
+  await act("Run now");
+  await see("No dead jobs");
+  await act("Cancel job");
+  await follow("2 cancelled");
+  await act("Purge");
+  await see("No cancelled jobs");
+
+  const queue = "a/b?<i>";
+  await act("New job", { Queue: queue, Payload: "<b>hello</b>" });
+  await see("<b>hello</b>");
+  const [id, token] = await demo.call("JOB.CLAIM", queue, "LEASE", "600000");
+  await demo.call("JOB.ACK", queue, String(id), String(token), "RESULT", "all done");
+  await see("all done");
+  await act("Delete job");
+  await click("New schedule");
+  await submit({ Name: "annual", "Cron expression": "@yearly", "Time zone": "Mars/Olympus" }, /unknown time zone "Mars/);
+  await submit({ "Time zone": "Asia/Tokyo" });
+  await act("Delete", {}, row("Asia/Tokyo"));
+  await see("No schedules");
+  await act("Delete queue");
+  assert.equal(await demo.call("JOB.DROP", queue), 0);
+});

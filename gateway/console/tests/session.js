@@ -1,0 +1,68 @@
+// The demo server and the browser page that all tests share, and steps that a user takes.
+
+import axe from "axe-core";
+import assert from "node:assert/strict";
+import { after, afterEach } from "node:test";
+import { launchBrowser, startServer } from "./harness.js";
+
+export const demo = await startServer("demo", "--keys", "3000");
+const browser = await launchBrowser();
+export const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });
+export const dialog = page.getByRole("dialog").last();
+
+/** @type {string[]} */
+const errors = [];
+page.on("pageerror", (error) => errors.push(String(error)));
+page.on("console", (message) => /Content Security|Trusted|attribute/.test(message.text()) && errors.push(message.text()));
+afterEach(() => assert.deepEqual(errors.splice(0), []));
+after(() => Promise.all([browser.close(), demo.stop()]));
+
+/** @param {string} path */
+export const open = (path, server = demo) => page.goto(`${server.origin}/console/#${path}`);
+/** @param {string | RegExp} text */
+export const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+/** @param {string} name */
+export const click = (name, within = page.locator("body")) => within.getByRole("button", { name, exact: true }).first().click();
+/** @param {string} name */
+export const follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
+/** @param {string} hasText */
+export const row = (hasText) => page.locator("tbody tr", { hasText }).last();
+
+/** Fills in and submits the open dialog, then waits for it to close or show `error`. @param {Record<string, string>} values @param {RegExp} [error] */
+export async function submit(values = {}, error) {
+  const element = await dialog.elementHandle();
+  for (const [label, value] of Object.entries(values)) {
+    const control = dialog.getByLabel(label, { exact: true });
+    await ((await control.evaluate((node) => node.tagName)) === "SELECT" ? control.selectOption(value) : control.fill(value));
+  }
+  await dialog.locator("button.primary").click();
+  await (error ? see(error) : element?.waitForElementState("hidden"));
+}
+
+/** @param {string} name @param {Record<string, string>} [values] @param {import("playwright-core").Locator} [within] */
+export async function act(name, values, within) {
+  await click(name, within);
+  await submit(values);
+}
+
+/** @param {string} label @param {string} text */
+export async function enter(label, text) {
+  await page.getByLabel(label, { exact: true }).fill(text);
+  await page.keyboard.press("Enter");
+}
+
+/** @param {string} name */
+export async function audit(name) {
+  await page.locator(".loading").first().waitFor({ state: "detached" });
+  if (!(await page.evaluate("'axe' in window"))) await page.evaluate(axe.source);
+  const found = [];
+  for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
+    await page.emulateMedia({ colorScheme });
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${colorScheme}.png`, caret: "initial" });
+    // Only colors differ between the themes.
+    const options = { resultTypes: ["violations"], runOnly: colorScheme === "dark" ? ["color-contrast"] : undefined };
+    const violations = await page.evaluate(async (options) => (await axe.run(/** @type {axe.RunOptions} */ (options))).violations, options);
+    found.push(...violations.filter(({ impact }) => impact === "serious" || impact === "critical"));
+  }
+  errors.push(...found.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0].html}`));
+}
