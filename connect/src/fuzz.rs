@@ -74,10 +74,11 @@ fn sink_values() {
             3 => ("zset", Value::SortedSet(elements.into_iter().map(|member| (member, score)).collect())),
             _ => ("hash", Value::Dump(elements.concat())),
         };
-        let bytes = value::encode(original.clone());
-        assert_eq!(value::decode(kind, &bytes), Ok(original));
+        let key_expires_at = (matches!(original, Value::Dump(_)) && rng.bool()).then(|| rng.i64(0..));
+        let bytes = value::encode(original.clone(), key_expires_at);
+        assert_eq!(value::decode(kind, &bytes), Ok((original, key_expires_at)));
         assert!(value::decode(kind, &bytes[..rng.usize(..bytes.len())]).is_err());
-        let _ = value::decode(kind, &corrupt(rng, &bytes)).map(Value::into_payload);
+        let _ = value::decode(kind, &corrupt(rng, &bytes)).map(|(value, _)| value.into_payload());
     });
 }
 

@@ -67,10 +67,11 @@ impl Restore {
         let parse_time = |text| String::from_utf8_lossy(text).parse().ok().filter(|time| *time > 0);
         let expires_at =
             expires_at.map(|text| parse_time(text).ok_or("expires_at must be NULL or Unix time in milliseconds")).transpose()?;
+        let (value, key_expires_at) = value::decode(&String::from_utf8_lossy(kind), value)?;
         let mut args = Args::of(&["RESTORE"]);
         args.push(key);
-        args.push(expires_at.unwrap_or(0i64).to_string());
-        args.push(value::decode(&String::from_utf8_lossy(kind), value)?.into_payload());
+        args.push(key_expires_at.or(expires_at).unwrap_or(0).to_string());
+        args.push(value.into_payload());
         args.push("ABSTTL");
         if replace {
             args.push("REPLACE");

@@ -46,10 +46,10 @@ impl Page {
 
 impl Row {
     fn parse(state: &[Reply]) -> Result<Row> {
-        let [kind, expires_at, is_dump, reply] = state else { return Err(malformed()) };
+        let [kind, expires_at, is_dump, reply, key_expires_at @ ..] = state else { return Err(malformed()) };
         let bytes = |reply: &Reply| reply.bytes().to_vec();
         let pairs = reply.items().as_chunks().0.iter();
-        let value = value::encode(match (kind.text(), reply) {
+        let value = match (kind.text(), reply) {
             (_, Reply::Error(text)) => return Err(Error::Fatal(format!("Corewheel cannot read the value: {text}"))),
             (_, Reply::Scalar(payload)) if is_dump.text() == "1" => Value::Dump(payload.clone()),
             ("string", Reply::Scalar(text)) => Value::String(text.clone()),
@@ -61,7 +61,8 @@ impl Row {
                 Value::SortedSet(pairs.map(|[member, score]| Ok((bytes(member), number(score)?))).collect::<Result<_>>()?)
             }
             _ => return Err(malformed()),
-        });
+        };
+        let value = value::encode(value, key_expires_at.first().map(number).transpose()?);
         if value.len() > VALUE_BYTES_MAX {
             return Err(Error::Fatal(format!("the value exceeds {} MiB; shrink or delete the key", VALUE_BYTES_MAX >> 20)));
         }

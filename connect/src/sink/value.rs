@@ -4,12 +4,15 @@ use crate::corewheel::dump::Value;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value as Json, json};
 
+const KEY_EXPIRES_AT: &str = "key_expires_at";
+
 /// `None` for binary data. That includes NUL, which `jsonb` rejects and at which SQLite's text functions stop.
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
-pub(crate) fn encode(value: Value) -> Vec<u8> {
+/// `key_expires_at` is set for a hash that expires with its last field. It is the key's own expiry time, or 0.
+pub(crate) fn encode(value: Value, key_expires_at: Option<i64>) -> Vec<u8> {
     let binary = |bytes: &[u8]| json!({ "base64": BASE64_STANDARD.encode(bytes) });
     let element = |bytes: &[u8]| as_text(bytes).map_or_else(|| binary(bytes), Json::from);
     let score = |score: f64| if score.is_finite() { json!(score) } else { json!(score.to_string()) };
@@ -22,20 +25,23 @@ pub(crate) fn encode(value: Value) -> Vec<u8> {
         }
         Value::SortedSet(pairs) => pairs.iter().map(|(member, number)| vec![element(member), score(*number)]).collect(),
         // No hash looks like this, because the object of a hash has only strings.
-        Value::Dump(payload) => json!({ "dump": binary(&payload) }),
+        Value::Dump(payload) => {
+            [("dump", binary(&payload))].into_iter().chain(key_expires_at.map(|at| (KEY_EXPIRES_AT, at.into()))).collect()
+        }
     };
     json.to_string().into_bytes()
 }
 
-pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<Value, String> {
+pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<(Value, Option<i64>), String> {
     match kind {
-        "string" => return Ok(Value::String(bytes.into())),
-        "ReJSON-RL" => return Ok(Value::Json(bytes.into())),
+        "string" => return Ok((Value::String(bytes.into()), None)),
+        "ReJSON-RL" => return Ok((Value::Json(bytes.into()), None)),
         _ => {}
     }
     let json: Json = serde_json::from_slice(bytes).map_err(|error| format!("the value of type {kind:?} is not JSON: {error}"))?;
-    if let Some(payload) = only_member(&json, "dump").and_then(decode_binary) {
-        return Ok(Value::Dump(payload));
+    if let Some(payload) = json.get("dump").and_then(decode_binary) {
+        let parse_time = |time: &Json| time.as_i64().ok_or_else(|| format!("{KEY_EXPIRES_AT} must be 0 or Unix time in milliseconds"));
+        return Ok((Value::Dump(payload), json.get(KEY_EXPIRES_AT).map(parse_time).transpose()?));
     }
     let (value, expected) = match kind {
         "list" => (array(&json, decode_element).map(Value::List), "array of strings"),
@@ -44,7 +50,7 @@ pub(crate) fn decode(kind: &str, bytes: &[u8]) -> Result<Value, String> {
         "zset" => (array(&json, |item| pair(item, decode_score)).map(Value::SortedSet), "array of [member, score]"),
         _ => return Err(format!("the type {kind:?} is unknown or needs a DUMP payload")),
     };
-    value.ok_or_else(|| format!("a {kind} must be a non-empty JSON {expected}"))
+    value.map(|value| (value, None)).ok_or_else(|| format!("a {kind} must be a non-empty JSON {expected}"))
 }
 
 fn decode_fields(json: &Json) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
@@ -59,15 +65,11 @@ fn decode_element(json: &Json) -> Option<Vec<u8>> {
 }
 
 fn decode_binary(json: &Json) -> Option<Vec<u8>> {
-    BASE64_STANDARD.decode(only_member(json, "base64")?.as_str()?).ok()
+    BASE64_STANDARD.decode(json.as_object().filter(|object| object.len() == 1)?.get("base64")?.as_str()?).ok()
 }
 
 fn decode_score(json: &Json) -> Option<f64> {
     json.as_f64().or_else(|| json.as_str()?.parse().ok()).filter(|score| !score.is_nan())
-}
-
-fn only_member<'a>(json: &'a Json, name: &str) -> Option<&'a Json> {
-    json.as_object().filter(|object| object.len() == 1)?.get(name)
 }
 
 fn array<T>(json: &Json, item: impl Fn(&Json) -> Option<T>) -> Option<Vec<T>> {

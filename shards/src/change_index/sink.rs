@@ -129,11 +129,13 @@ impl Partition<'_> {
         page.positions.push((self.id.0, to.sequence, to.copy));
     }
 
-    /// Writes `[key]` for a deleted key, and otherwise `[key, type, expiry time, is DUMP payload, value]`.
+    /// Writes `[key]` for a deleted key, and otherwise `[key, type, expiry time, is DUMP payload, value]`. If that time is the last
+    /// field's, the key's own follows.
     fn write_entry(&mut self, key: Key<'_>, mut reply: Reply<'_>) {
         let (db, now) = (self.db, self.now);
         let found = self.shard.peek_metadata(db, &key, now).zip(self.shard.type_name(db, &key, now));
-        reply.array(if found.is_some() { 5 } else { 1 });
+        let own_expiry = found.as_ref().filter(|(found, _)| found.ends_at != found.deadline).map(|(found, _)| found.deadline);
+        reply.array(if found.is_some() { 5 + usize::from(own_expiry.is_some()) } else { 1 });
         reply.bulk(key.bytes);
         let Some((found, type_name)) = found else { return };
         let readable: Option<(&str, &[&str])> = match type_name {
@@ -156,6 +158,10 @@ impl Partition<'_> {
         let Some(Handler::Shard(handler)) = find(name.as_bytes()).map(|(_, command)| command.handler) else {
             unreachable!("{name} reads a key")
         };
-        handler(self.shard, &mut Call { args: Args::new(&bytes, &spans), key, db, now, reply });
+        let mut call = Call { args: Args::new(&bytes, &spans), key, db, now, reply };
+        handler(self.shard, &mut call);
+        if let Some(deadline) = own_expiry {
+            call.reply.integer(deadline.map_or(0, |at| at.0 as i64));
+        }
     }
 }
