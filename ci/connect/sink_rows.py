@@ -1,10 +1,11 @@
 """What a sink writes and `load` restores: every type, hostile keys, expiry, flushes, eviction and bad rows."""
 
 import json
+import os
 import random
 
-from connect._harness import call, corewheel, crash, run
-from connect._sink import Database, Sink, connect, in_both, keys, pipeline, raw, rows
+from connect._harness import Source, call, corewheel, crash, run
+from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, raw, rows
 from judge.replica_set import wait_for
 
 HOSTILE = [b"", b"\0", b"a\0b", b"\xff\xfe", "é😀".encode(), b"'; DROP TABLE corewheel_keys; --", b'\\x41"\r\n$1', b"1", b"01", b"dump"]
@@ -42,6 +43,20 @@ def every_type_round_trips(database: Database) -> None:
         call(server, "DEL", *keys(server))
         connect("sink", database, server, "--prefix=", "--once")
         assert not rows(database)
+
+
+@in_both
+def field_ttls_do_not_become_the_ttl_of_the_key(database: Database) -> None:
+    with corewheel() as server, corewheel() as restored:
+        key_times = {"none": -1, "later": 2**45, "earlier": 2**43}
+        for key, at in key_times.items():
+            pipeline(server, [["HSET", key, "a", 1], ["HPEXPIREAT", key, 2**44, "FIELDS", 1, "a"]])
+            call(server, *(["PEXPIREAT", key, at] if at > 0 else ["PERSIST", key]))
+        connect("sink", database, server, "--prefix=", "--once")
+        found = {raw(key): at for key, at in database.sql("SELECT key, expires_at FROM corewheel_keys")}
+        assert found == {b"none": 2**44, b"later": 2**44, b"earlier": 2**43}
+        connect("load", database, restored)
+        assert {key: call(restored, "PEXPIRETIME", key) for key in key_times} == key_times
 
 
 @in_both
@@ -119,4 +134,37 @@ def load_names_bad_rows(database: Database) -> None:
         assert call(server, "MGET", "old", "expired", "bad6") == [b"row", b"key", b"key"]
 
 
-run([every_type_round_trips, expiry_flushes_and_lost_data, eviction_keeps_rows, load_names_bad_rows])
+def a_replaced_sqlite_file_loses_no_change(_: Source) -> None:
+    database = Sqlite()
+    with corewheel() as server, Sink(database, server) as sink:
+        call(server, "MSET", "k:1", "a", "k:2", "b")
+        sink.wait_equal(server)
+        database.sql(f"VACUUM INTO '{database.path}.new'")
+        for suffix in ("-wal", "-shm"):
+            os.remove(database.path + suffix)
+        os.replace(f"{database.path}.new", database.path)
+        call(server, "DEL", "k:1")
+        sink.wait_failure("was deleted or replaced")
+        connect("sink", database, server, "--prefix=k:", "--once")
+        assert list(rows(database)) == [b"k:2"]
+
+
+def the_table_can_be_published(source: Source) -> None:
+    source.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+    with corewheel() as server, Sink(source, server) as sink:
+        for command in ["MSET k:1 a k:2 b", "SET k:1 c", "DEL k:2"]:
+            call(server, *command.split())
+            sink.wait_equal(server)
+
+
+run(
+    [
+        every_type_round_trips,
+        field_ttls_do_not_become_the_ttl_of_the_key,
+        expiry_flushes_and_lost_data,
+        eviction_keeps_rows,
+        load_names_bad_rows,
+        a_replaced_sqlite_file_loses_no_change,
+        the_table_can_be_published,
+    ]
+)

@@ -21,7 +21,7 @@ impl Table<'_> {
             CREATE UNIQUE INDEX "{name}_unique" ON "{name}" ({unique_key});
             CREATE INDEX "{name}_expires_at" ON "{name}" (expires_at) WHERE expires_at IS NOT NULL"#
         ))?;
-        dialect.lookup_index.map_or(Ok(()), |index| self.database.execute(&format!(r#"CREATE INDEX "{name}_lookup" ON "{name}" {index}"#)))
+        self.database.execute(&(dialect.finish_table)(name))
     }
 
     /// Call it within a transaction.

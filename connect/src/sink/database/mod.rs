@@ -17,8 +17,8 @@ pub(super) struct Dialect {
     pub(super) bytes_type: &'static str,
     /// The expression of the unique index on keys.
     pub(super) unique_key: &'static str,
-    /// A further index, if the unique one cannot serve `WHERE key = ...`.
-    pub(super) lookup_index: Option<&'static str>,
+    /// Further statements for a new table, given its name.
+    pub(super) finish_table: fn(&str) -> String,
     /// The condition that `key` starts with `$1`.
     pub(super) has_prefix: &'static str,
     /// Returns a row if the table `$1` exists.

@@ -10,7 +10,10 @@ const DIALECT: Dialect = Dialect {
     bytes_type: "bytea",
     // A B-tree entry is limited to about 2,700 bytes, and a hash index cannot be unique.
     unique_key: "sha256(key)",
-    lookup_index: Some("USING hash (key)"),
+    // An index on an expression can neither serve `WHERE key = ...` nor identify rows for a publication.
+    finish_table: |name| {
+        format!(r#"CREATE INDEX "{name}_lookup" ON "{name}" USING hash (key); ALTER TABLE "{name}" REPLICA IDENTITY FULL"#)
+    },
     has_prefix: "position($1 IN key) = 1",
     find_table: "SELECT '' WHERE to_regclass(quote_ident($1)) IS NOT NULL",
     begin: "BEGIN",

@@ -5,53 +5,63 @@ use crate::error::{Error, Result};
 use crate::sink::value::as_text;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 const DIALECT: Dialect = Dialect {
     bytes_type: "text",
     unique_key: "key",
-    lookup_index: None,
+    finish_table: |_| String::new(),
     has_prefix: "instr(CAST(key AS blob), CAST($1 AS blob)) = 1",
     find_table: "SELECT '' FROM sqlite_schema WHERE lower(name) = $1",
     begin: "BEGIN IMMEDIATE",
     begin_exclusive: "BEGIN IMMEDIATE",
 };
 
-pub(super) fn open(path: &Path, may_create: bool) -> Result<Connection> {
+pub(super) struct Sqlite {
+    connection: Connection,
+    path: PathBuf,
+    inode: u64,
+}
+
+pub(super) fn open(path: &Path, may_create: bool) -> Result<Sqlite> {
     let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
     flags.set(OpenFlags::SQLITE_OPEN_CREATE, may_create);
-    let mut connection = Connection::open_with_flags(path, flags)?;
-    if connection.query("PRAGMA encoding", &[])? != [[b"UTF-8"]] {
+    let mut database = Sqlite { connection: Connection::open_with_flags(path, flags)?, path: path.into(), inode: path.metadata()?.ino() };
+    if database.query("PRAGMA encoding", &[])? != [[b"UTF-8"]] {
         return Err(Error::Fatal("the database's encoding must be UTF-8".into()));
     }
     if may_create {
         // Readers must not block the sink, and a commit must be durable before its cursor is acknowledged.
-        connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
+        database.execute("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
     }
-    Ok(connection)
+    Ok(database)
 }
 
-impl Database for Connection {
+impl Database for Sqlite {
     fn dialect(&self) -> &'static Dialect {
         &DIALECT
     }
 
     fn identity(&mut self) -> Result<String> {
-        Ok(self.path().unwrap_or_default().into())
+        Ok(self.connection.path().unwrap_or_default().into())
     }
 
+    /// In WAL mode, SQLite commits to a file that has been deleted. Such a commit must not be acknowledged.
     fn execute(&mut self, statements: &str) -> Result<()> {
-        Ok(self.execute_batch(statements)?)
+        self.connection.execute_batch(statements)?;
+        let is_same_file = self.path.metadata().is_ok_and(|metadata| metadata.ino() == self.inode);
+        if is_same_file { Ok(()) } else { Err(Error::Fatal(format!("{} was deleted or replaced", self.path.display()))) }
     }
 
     fn run(&mut self, sql: &str, runs: &[Vec<Cell<'_>>], visit: Visitor<'_>) -> Result<()> {
-        run(self, sql, runs, visit)
+        run(&self.connection, sql, runs, visit)
     }
 
     /// SQLite allows deleting the current row of a running query.
     fn delete_selected(&mut self, select: &str, prefix: &[u8], filter: &dyn Fn(&[u8]) -> bool, delete: &str) -> Result<()> {
-        run(self, select, &[vec![Some(prefix)]], &mut |row| {
-            if row[0].is_some_and(filter) { run(self, delete, &[row.to_vec()], &mut |_| Ok(())) } else { Ok(()) }
+        run(&self.connection, select, &[vec![Some(prefix)]], &mut |row| {
+            if row[0].is_some_and(filter) { run(&self.connection, delete, &[row.to_vec()], &mut |_| Ok(())) } else { Ok(()) }
         })
     }
 }
