@@ -51,12 +51,12 @@ enum Action {
 
 #[derive(Args)]
 struct LinkOptions {
-    /// The peer address of a node in the other cluster, or several separated by commas
+    /// The --peer-listen address of a node in the other cluster, or several separated by commas
     peer_address: String,
     /// Add up the increments of the keys with this prefix, in place of last-write-wins. Repeat for more; all regions need the same
     #[arg(long, value_name = "PREFIX")]
     counter: Vec<String>,
-    /// Stop retaining changes for a region that has acknowledged none for this long [default: 86400]
+    /// Stop retaining changes for a region that has acknowledged none for this long [default: 86400, or as before]
     #[arg(long, value_name = "SECONDS")]
     expel_after: Option<u64>,
     /// Link a namespace that has SQL tables, versioned keys, locks, jobs or state machines, which become read-only
@@ -116,7 +116,11 @@ fn ask_json(server: &mut FailoverLink, args: &[&str]) -> Result<Value, ToolError
 fn link(options: &LinkOptions) -> Result<u8, ToolError> {
     let ((mut server, _), mut addresses) = (options.common.connect()?, Vec::from_iter(options.peer_address.split(',').map(str::to_owned)));
     let mut probe = |address: &String| ask_json(&mut server, &["PROBE", address]);
-    let other = probe(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|address| probe(address).ok()).ok_or(error))?;
+    let other = probe(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|address| probe(address).ok()).ok_or(error));
+    let other = other.map_err(|error| match error {
+        ToolError::Refused(why) if why.ends_with("timed out") => ToolError::Refused(format!("{why}; is that its --peer-listen address?")),
+        error => error,
+    })?;
     if other["has_services"] == true && !options.force {
         let why = "this namespace has SQL tables, versioned keys, locks, jobs or state machines, which cannot merge between regions";
         return Err(ToolError::Refused(format!("{why}; link another namespace, or pass --force to make them read-only")));
@@ -130,7 +134,7 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         (cell(&other["region"]), addresses.join(","), options.expel_after.map(|seconds| seconds.to_string()));
     let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
     ask(&mut server, &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)))?;
-    println!("Linked to region {region}. Keys are exchanged once it has linked to this one; see `corewheel region status`.");
+    println!("Linked to region {region}. Keys are exchanged while it is linked to this one too; see `corewheel region status`.");
     Ok(0)
 }
 

@@ -60,7 +60,11 @@ impl Table {
         let refuse = |name: &str, reason: &str| Err(Error::Fatal(format!("cannot mirror {name}: {reason}")));
         let parse_oid = |text: &str| text.parse().map_err(|_| Error::Fatal(format!("invalid OID {text:?}")));
         let relations = connection.query::<5>(RELATIONS, &[&mapping.table])?;
-        let Some([oid, name, kind, ..]) = relations.first() else { return refuse(&mapping.table, "it does not exist") };
+        let Some([oid, name, kind, ..]) = relations.first() else {
+            let is_folded = mapping.table.contains(char::is_uppercase) && !mapping.table.contains('"');
+            let hint = if is_folded { "; as in SQL, a name keeps its upper-case letters only in double quotes" } else { "" };
+            return refuse(&mapping.table, &format!("it does not exist{hint}"));
+        };
         if let Some([_, name, .., problem]) = relations.iter().find(|[.., problem]| !problem.is_empty()) {
             return refuse(name, problem);
         }

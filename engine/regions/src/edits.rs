@@ -51,9 +51,8 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
 /// Removes the link with this region's name or one of its addresses.
 pub fn unlink(definition: &mut Definition, name: &[u8]) -> Result<(), String> {
     let is_named = |link: &Link| link.addresses.split(',').chain([&*link.region]).any(|own| own.as_bytes() == name);
-    let index =
-        definition.links.iter().position(is_named).ok_or_else(|| format!("the selected namespace has no link to {}", quoted(name)))?;
-    definition.links.remove(index);
+    let missing = || format!("the selected namespace has no link to {}; choose another with SELECT or --namespace", quoted(name));
+    definition.links.remove(definition.links.iter().position(is_named).ok_or_else(missing)?);
     Ok(())
 }
 

@@ -142,6 +142,10 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
         let mut fields = json!(report);
         fields["region"] = json!(link.region);
         fields["state"] = json!(report.state());
+        if report.expelled.is_some() {
+            // It outlasts any other cause.
+            fields["error"] = json!(EXPELLED);
+        }
         fields["addresses"] = link.addresses.split(',').collect();
         fields["expel_after_seconds"] = json!(link.expel_after_ms / 1000);
         fields
