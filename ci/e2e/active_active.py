@@ -277,6 +277,7 @@ class ActiveActive(unittest.TestCase):
             f"link {peer.peer_address} --namespace only-here": "it has no namespace 'only-here'",
             f"link {peer.peer_address} --force --expel-after 0": "after 1 to",
             f"link {peer.peer_address} --user app -a word": "NOPERM",
+            f"link 127.0.0.1:{peer.port}": "--peer-listen address?",
             "link nowhere": "HOST:PORT",
             "unlink us": "no link to 'us'",
         }.items():
@@ -290,6 +291,8 @@ class ActiveActive(unittest.TestCase):
         eu.call("REGION", "LINK", "us", peer.peer_address, "EXPEL", 1)
         eu.call("DEL", "deleted")
         wait_for("the expulsion", lambda: links(eu)[0]["state"] == "expelled")
+        self.assertIn("expelled", links(eu)[0]["error"])
+        self.assertIn("link of namespace 0 to us: expelled", eu.cli("doctor", node=own).stdout)
         peer.start()
         wait_for("the cause", lambda: "expelled" in str(links(us)[0]["error"]))
         self.tool(eu, "status", code=1)

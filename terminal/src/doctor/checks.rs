@@ -53,7 +53,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         reason: "This is affecting the server now.".to_owned(),
         fix: problem.fix,
     });
-    now.chain(checks.iter().filter_map(|check| check(facts))).chain(super::regions::examine(&facts.info)).chain(machine(facts)).collect()
+    now.chain(checks.iter().filter_map(|check| check(facts))).chain(super::regions::examine(facts)).chain(machine(facts)).collect()
 }
 
 /// Redis and its derivatives fork to save, so they need different host settings.
@@ -270,9 +270,9 @@ mod tests {
             info: Info::parse(&info.replace(' ', "\n")),
             config: config.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
             requires_password: Some(true),
-            open_users: Vec::new(),
             is_local: true,
             machine: Some(machine),
+            ..Facts::default()
         }
     }
 

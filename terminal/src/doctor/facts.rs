@@ -27,6 +27,8 @@ pub(super) struct Facts {
     pub(super) requires_password: Option<bool>,
     /// Enabled users that accept any password. Empty if `ACL LIST` is not permitted.
     pub(super) open_users: Vec<String>,
+    /// The reply to `REGION STATUS ALL`; null if it is unavailable.
+    pub(super) namespaces: serde_json::Value,
     /// Whether the server runs on this host.
     pub(super) is_local: bool,
     pub(super) machine: Option<Machine>,
@@ -64,9 +66,11 @@ impl Facts {
         // The user may lack permission for these commands, or a hosting provider may have disabled them.
         let config = link.ask("CONFIG GET *").unwrap_or(Value::Null);
         let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
+        let facts = Facts::from_replies(&info, &config, &acl, endpoint.is_local());
         Ok(Facts {
             requires_password: requires_password(endpoint, login),
-            ..Facts::from_replies(&info, &config, &acl, endpoint.is_local())
+            namespaces: facts.info.get("replica_set_voter_regions").and_then(|_| region_status(endpoint, login)).unwrap_or_default(),
+            ..facts
         })
     }
 
@@ -81,8 +85,14 @@ impl Facts {
         let machine = is_local.then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
         let open_users: Vec<String> = parts(acl).iter().filter_map(|line| open_user(&text(line)?)).collect();
         let requires_password = (!parts(acl).is_empty()).then(|| open_users.iter().all(|name| name != "default"));
-        Facts { info, config, requires_password, open_users, is_local, machine }
+        Facts { info, config, requires_password, open_users, is_local, machine, ..Facts::default() }
     }
+}
+
+/// Uses its own connection, because the request times out while a group has no leader.
+fn region_status(endpoint: &Endpoint, login: &Login) -> Option<serde_json::Value> {
+    let mut link = Link::connect(endpoint, login, NAME, WaitPolicy::short()).ok()?;
+    serde_json::from_str(&text(&link.ask("REGION STATUS ALL").ok()?)?).ok()
 }
 
 /// Tests with an unauthenticated connection, because ACL users, files and settings all affect the answer.
