@@ -85,6 +85,10 @@ ROUTES = {
     "GET /v1/key-summaries": (WHO_READS, None),
     "GET /v1/values": (WHO_READS, None),
     "POST /v1/commands": (WHO_WRITES, {"command": ["SET", "a", "1"]}),
+    "POST /v1/permissions": ((*ROLES, OUTSIDE, "nobody"), {"commands": [["SET", "a", "1"]]}),
+    "GET /v1/messages": ((*WHO_READS, OUTSIDE), None),
+    "GET /v1/monitor": (("admin",), None),
+    "GET /v1/nodes": ((*ROLES, OUTSIDE), None),
     "POST /v1/sql": (WHO_READS, {"query": "SELECT 1"}),
     "POST /v1/graph-layouts": ((*ROLES, OUTSIDE, "nobody"), {"nodes": ["a"], "edges": []}),
     "GET /v1/timeseries": ((*ROLES, OUTSIDE), None),
@@ -133,6 +137,7 @@ ROUTES = {
 # Query strings that a path or a single route needs. The watch starts at a compacted revision, so that it ends at once.
 QUERIES = {"/v1/kv": "?prefix=a", "/v1/locks/{name}": "?lease=1", "/v1/elections/{name}": "?lease=1", "/v1/watch": "?from=1"}
 QUERIES["/v1/values"] = "?key=a"
+QUERIES["/v1/messages"], QUERIES["/v1/monitor"] = "?channel=a&seconds=0", "?seconds=0"
 QUERIES["GET /v1/queues/{queue}/jobs"] = QUERIES["DELETE /v1/queues/{queue}/jobs"] = "?state=dead"
 
 # The same for the methods of `kvstore.v1.KVStore`.

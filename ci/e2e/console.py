@@ -1,5 +1,6 @@
 """The console's files and the HTTP routes behind it. The browser tests are in gateway/console/tests."""
 
+import base64
 import json
 import os
 import random
@@ -7,6 +8,8 @@ import sys
 import unittest
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -81,6 +84,48 @@ class Console(unittest.TestCase):
         for query in ["", "key=list&cursor=-1", "key=hash&cursor=x", "key=stream&cursor=x", "key=set&limit=0"]:
             check(self.gateway.ask("GET", f"/v1/values?{query}", user=ADMIN), 400)
 
+    def test_patterns_sizes_and_totals(self) -> None:
+        for key in ["a*1", "a*2", "ab1"]:
+            check(self.gateway.ask("POST", "/v1/commands?namespace=3", {"command": ["SET", key, "x" * 500]}, user=ADMIN), 200)
+        self.assertCountEqual(self.get("/v1/keys", namespace=3, pattern="a*1")["keys"], ["a*1", "ab1"])
+        self.assertEqual(self.get("/v1/keys", namespace=3, prefix="a*", pattern="[2-9]")["keys"], ["a*2"])
+        self.assertEqual(self.get("/v1/keys", namespace=3, type="hash")["keys"], [])
+        page = self.get("/v1/key-summaries", namespace=3, pattern="ab?", sizes="true", total="true")
+        self.assertEqual((page["total"], [key["memory_bytes"] > 500 for key in page["keys"]]), (3, [True]))
+
+    def test_permissions(self) -> None:
+        def ask(user: str | None, *lines: str, namespace: int = 0) -> Any:
+            body = {"commands": [line.split() for line in lines]}
+            return self.gateway.ask("POST", f"/v1/permissions?namespace={namespace}", body, user=user)
+
+        self.call("ACL", "SETUSER", "tenant", "on", ">pw", "db=0", "~own:*", "+set")
+        denials = check(ask("tenant:pw", "SET own:1 a", "SET other a", "FLUSHDB"), 200).json["denials"]
+        self.assertEqual([denial and denial.split("'")[1] for denial in denials], [None, "other", "flushdb"])
+        self.assertIn("database 1", check(ask("tenant:pw", "SET own:1 a", namespace=1), 200).json["denials"][0])
+        self.assertEqual(self.call("EXISTS", "own:1"), 0)
+        for user in [None, "tenant:wrong"]:
+            check(ask(user, "PING"), 401)
+        for lines in [[], [""], ["GET"], ["NONSENSE"], ["PING"] * 101]:
+            check(ask("tenant:pw", *lines), 400)
+
+    def test_a_feed_ends_when_access_is_revoked_or_it_overflows(self) -> None:
+        url = f"http://127.0.0.1:{self.gateway.http_port}/v1/messages?channel=news"
+        for rule, code in [("resetchannels", "noperm"), ("resetpass", "wrongpass")]:
+            self.call("ACL", "SETUSER", "listener", "on", ">pw", "&news", "+subscribe")
+            with subscribe(url, "listener:pw") as feed:
+                self.call("PUBLISH", "news", "before")
+                self.assertEqual(next(item for event in feed for item in event["items"])["data"], "before")
+                self.call("ACL", "SETUSER", "listener", rule)
+                self.call("PUBLISH", "news", "after")
+                *batches, error = feed
+                self.assertEqual(([item for batch in batches for item in batch["items"]], error["code"]), ([], code))
+        with subscribe(url, ADMIN) as feed, self.gateway.server.client() as client:
+            until("the unread feed is dropped", lambda: 0 in [client.call("PUBLISH", "news", "x" * 100_000) for _ in range(50)], 60)
+            first, *_, error = (event for event in feed if event.get("items") != [])
+            self.assertEqual((first["items"][0]["omitted_bytes"], error["code"]), (100_000 - 65_536, "overflow"))
+        for query in ["", "channel=a&pattern=b", "channel=a&seconds=3601"]:
+            check(self.gateway.ask("GET", f"/v1/messages?{query}", user=ADMIN), 400)
+
     def test_random_graphs(self) -> None:
         rng = random.Random(1)
         sizes = [(rng.randint(1, 8), rng.randint(0, 14)) for _ in range(int(os.environ.get("GRAPHS", "60")))]
@@ -107,6 +152,8 @@ class Console(unittest.TestCase):
         last = self.get("/v1/timeseries")["samples"][-1]
         self.assertEqual(len(last["core_load"]), 3)
         self.assertNotIn(last, self.get("/v1/timeseries", after_ms=last["time_ms"])["samples"])
+        self.assertIn(last, self.get("/v1/timeseries", hours=24)["samples"])
+        check(self.gateway.ask("GET", "/v1/timeseries?hours=25", user=ADMIN), 400)
 
 
 class Replicated(unittest.TestCase):
@@ -120,6 +167,33 @@ class Replicated(unittest.TestCase):
             with self.assertRaises(urllib.error.HTTPError):
                 urllib.request.urlopen(request, timeout=30)
             self.assertEqual(cluster.call("GET", "runs"), b"1")
+
+    def test_a_follower_reports_on_the_other_nodes(self) -> None:
+        def get(address: str, path: str) -> Any:
+            with urllib.request.urlopen(f"http://{address}{path}", timeout=30) as response:
+                return json.load(response)
+
+        with ReplicaSet(os.environ["COREWHEEL"], 3) as cluster:
+            leader = f"127.0.0.1:{cluster.leader().http_port}"
+            until("all nodes have joined", lambda: [node["role"] for node in get(leader, "/v1/nodes")].count("follower") == 2)
+            own, other, _ = nodes = sorted(get(leader, "/v1/nodes"), key=lambda node: node["role"])
+            until("the follower knows them", lambda: len(get(own["http_address"], "/v1/nodes")) == 3)
+            for node in nodes:
+                forwarded = get(own["http_address"], f"/v1/status?node={node['id']}")
+                self.assertEqual(forwarded["pid"], get(node["http_address"], "/v1/status")["pid"])
+            self.assertIn(True, [client["is_internal"] for client in get(own["http_address"], f"/v1/clients?node={other['id']}")])
+            for path, status in [("/v1/status?node=none", 404), (f"/v1/monitor?node={other['id']}", 409)]:
+                with self.assertRaises(urllib.error.HTTPError) as failure:
+                    get(own["http_address"], path)
+                self.assertEqual(failure.exception.code, status)
+
+
+@contextmanager
+def subscribe(url: str, user: str) -> Iterator[Iterator[Any]]:
+    """Yields the data of a stream's events."""
+    request = urllib.request.Request(url, headers={"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"})
+    with urllib.request.urlopen(request, timeout=30) as response:
+        yield (json.loads(line[6:]) for line in response if line.startswith(b"data: "))
 
 
 def node_at(boxes: list[list[float]], x: float, y: float) -> int:

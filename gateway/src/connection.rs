@@ -42,6 +42,8 @@ pub(crate) enum Route {
     Core(u16),
     /// The leader of another group of a sharded cluster.
     Group(u16),
+    /// Another member of this group. Unless it leads, the connection lasts for one election timeout.
+    Member(u64),
 }
 
 /// Everything needed to open a connection.
@@ -63,7 +65,7 @@ impl Target {
     fn socket(&self) -> String {
         let name = self.config.door.trim_start_matches('@');
         match self.route {
-            Route::Local | Route::Any | Route::Group(_) => name.to_owned(),
+            Route::Local | Route::Any | Route::Group(_) | Route::Member(_) => name.to_owned(),
             Route::Core(core) => format!("{name}.{core}"),
         }
     }
@@ -76,6 +78,7 @@ pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
         let name = door.trim_start_matches('@');
         let (socket, destination) = match target.route {
             Route::Group(group) => (format!("{name}.route"), [&b"G"[..], &group.to_be_bytes()].concat()),
+            Route::Member(id) => (format!("{name}.route"), [&b"M"[..], &id.to_be_bytes()].concat()),
             _ if target.follows_leader => (format!("{name}.leader"), Vec::new()),
             _ => (target.socket(), Vec::new()),
         };

@@ -4,6 +4,7 @@
 
 use crate::connection::{ReplyReader, Route, Target, connect};
 use crate::pool::PoolError;
+use shards::share::Permit;
 use shards::wire::Value;
 use std::collections::VecDeque;
 use std::io;
@@ -27,7 +28,7 @@ impl Dedicated {
             Some(stream) => stream,
             None => connect(target).await?,
         };
-        let replies = exchange(&mut stream, commands, count).await.map_err(|_| PoolError::Lost)?;
+        let replies = exchange(&mut stream, &mut ReplyReader::default(), commands, count).await.map_err(|_| PoolError::Lost)?;
         // The server closes the connection after this error.
         let is_closed = matches!(replies.as_deref(), Ok([.., Value::Error(why)]) if why.starts_with("ERR Protocol error"));
         let mut idle = self.idle();
@@ -57,9 +58,40 @@ impl Dedicated {
     }
 }
 
+/// A connection that is never reused, and on which the server may send more than was asked for.
+pub(crate) struct Exclusive {
+    stream: UnixStream,
+    reader: ReplyReader,
+    _permit: Permit,
+}
+
+impl Exclusive {
+    /// Connects, sends encoded commands and waits for `count` replies.
+    pub(crate) async fn open(target: &Target, permit: Permit, commands: &[u8], count: usize) -> Result<(Vec<Value>, Exclusive), PoolError> {
+        let (mut stream, mut reader) = (connect(target).await?, ReplyReader::default());
+        let replies = exchange(&mut stream, &mut reader, commands, count).await.map_err(|_| PoolError::Lost)??;
+        Ok((replies, Exclusive { stream, reader, _permit: permit }))
+    }
+
+    /// Waits for one more reply.
+    pub(crate) async fn next(&mut self) -> Result<Value, PoolError> {
+        loop {
+            if let Some(replies) = self.reader.take(1).map_err(|_| PoolError::Odd)? {
+                return replies?.pop().ok_or(PoolError::Odd);
+            }
+            self.reader.fill(&mut self.stream).await.map_err(|_| PoolError::Lost)?;
+        }
+    }
+}
+
 /// Reads while it writes, because the server stops reading while its replies are unread.
-async fn exchange(stream: &mut UnixStream, mut commands: &[u8], count: usize) -> io::Result<Result<Vec<Value>, PoolError>> {
-    let ((mut from, mut to), mut reader) = (stream.split(), ReplyReader::default());
+async fn exchange(
+    stream: &mut UnixStream,
+    reader: &mut ReplyReader,
+    mut commands: &[u8],
+    count: usize,
+) -> io::Result<Result<Vec<Value>, PoolError>> {
+    let (mut from, mut to) = stream.split();
     loop {
         tokio::select! {
             filled = reader.fill(&mut from) => {

@@ -11,6 +11,7 @@ mod coordination;
 mod counters;
 mod datum;
 mod error;
+mod feeds;
 mod graph_layout;
 mod health;
 mod hotkeys;
@@ -21,7 +22,9 @@ mod limits;
 mod machines;
 mod monitoring;
 mod namespaces;
+mod nodes;
 mod openapi;
+mod permissions;
 mod search;
 mod slowlog;
 mod snapshots;
@@ -87,6 +90,10 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(search::read),
         routes!(search::search),
         routes!(commands::run),
+        routes!(permissions::check),
+        routes!(feeds::subscribe),
+        routes!(feeds::stream),
+        routes!(nodes::list),
         routes!(sql::query),
         routes!(status::tell),
         routes!(monitoring::read),

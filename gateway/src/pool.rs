@@ -4,7 +4,7 @@ use crate::answer;
 use crate::caller::{Caller, Proof};
 use crate::config::Config;
 use crate::connection::{Route, Target};
-use crate::dedicated::Dedicated;
+use crate::dedicated::{Dedicated, Exclusive};
 use crate::forward;
 use crate::queue::Queue;
 use crate::routing::{COORDINATION_STORE, MAP_TTL, PartitionMap, Router};
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Calls on dedicated connections.
 const DEDICATED_CALLS: Limit = Limit::per_tenant(4096);
@@ -42,6 +42,8 @@ pub struct Pool {
     shared: Arc<Shared>,
     /// A dedicated connection that is paid for; see [`Pool::reserve_dedicated`].
     reserved: Option<Arc<Permit>>,
+    /// The node that commands about one node run on; see [`Pool::on_node`].
+    node: Route,
 }
 
 /// State common to all routes.
@@ -63,6 +65,17 @@ struct Encoded {
     bytes: Vec<u8>,
     preamble: usize,
     preamble_bytes: usize,
+}
+
+impl Encoded {
+    /// For a dedicated connection. It counts toward `maxclients`, so the server charges it to the caller too.
+    fn reserving(mut self) -> Encoded {
+        let mut reserve = Vec::new();
+        put_request(&mut reserve, &[b"GATEWAY", b"RESERVE"]);
+        let preamble_bytes = self.preamble_bytes + reserve.len();
+        self.bytes.splice(self.preamble_bytes..self.preamble_bytes, reserve);
+        Encoded { bytes: self.bytes, preamble: self.preamble + 1, preamble_bytes }
+    }
 }
 
 /// Encoded commands from one client, and the number of replies to expect.
@@ -138,7 +151,7 @@ impl Pool {
         let (routes, router, dedicated, tenants): (_, _, _, Tenants) = Default::default();
         let dedicated_calls = tenants.resource("dedicated-connections", DEDICATED_CALLS);
         let shared = Arc::new(Shared { own, local, routes, router, dedicated, dedicated_calls, tenants });
-        Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared, reserved: None }
+        Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared, reserved: None, node: Route::Local }
     }
 
     pub(crate) fn tenants(&self) -> &Tenants {
@@ -159,6 +172,24 @@ impl Pool {
     /// A handle for another group's leader, or this handle for `None`.
     pub(crate) fn in_group(&self, group: Option<u16>) -> Pool {
         group.map_or_else(|| self.clone(), |group| self.on_route(Route::Group(group), CONNECTIONS))
+    }
+
+    /// A handle whose [`Pool::ask`], [`Pool::ask_all`] and [`Pool::ask_as_gateway`] go to one node. They need a new connection each
+    /// unless it is this one, and are never repeated.
+    pub(crate) fn on_node(&self, node: Route) -> Pool {
+        Pool { node, ..self.clone() }
+    }
+
+    pub(crate) fn node(&self) -> Route {
+        self.node
+    }
+
+    fn node_target(&self, route: Route) -> Target {
+        Target { route, follows_leader: false, ..self.queue.target.clone() }
+    }
+
+    fn local_queue(&self) -> &Queue {
+        self.shared.local.as_ref().unwrap_or(&self.queue)
     }
 
     fn on_route(&self, route: Route, connections: usize) -> Pool {
@@ -185,6 +216,9 @@ impl Pool {
     /// # Errors
     /// If authentication or the connection fails.
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
+        if self.node != Route::Local {
+            return Ok(Box::pin(self.open(self.node, caller, requests)).await?.0);
+        }
         let queue = self.queue_for(requests);
         if !queue.target.follows_leader {
             return self.pipeline(queue, caller, self.encode(caller, requests), requests.len()).await;
@@ -232,6 +266,31 @@ impl Pool {
         }
     }
 
+    /// Authenticates the caller on this node, and returns its user's name.
+    pub(crate) async fn user_name(&self, caller: &Caller) -> Result<Vec<u8>, PoolError> {
+        let (tenant, mut bytes) = (self.identify(self.local_queue(), caller).await?, Vec::new());
+        caller.introduce("", &mut bytes);
+        match only(self.local_queue().send(tenant.as_ref(), bytes, 1, caller.until).await?)? {
+            Value::Bulk(name) => Ok(name),
+            _ => Err(PoolError::Refused("NOAUTH Authentication required.".to_owned())),
+        }
+    }
+
+    /// Pipelines commands on a new connection to one node, and returns it with their replies.
+    pub(crate) async fn open<W: AsRef<[u8]>, R: AsRef<[W]>>(
+        &self,
+        node: Route,
+        caller: &Caller,
+        requests: &[R],
+    ) -> Result<(Vec<Value>, Exclusive), PoolError> {
+        let tenant = self.identify(self.local_queue(), caller).await?.unwrap_or_else(|| self.tenants().of(caller));
+        let permit = self.shared.dedicated_calls.try_take(&tenant, 1)?;
+        let (Encoded { bytes, preamble, .. }, target) = (self.encode(caller, requests).reserving(), self.node_target(node));
+        let opened = timeout_at(caller.until, Exclusive::open(&target, permit, &bytes, preamble + requests.len())).await;
+        let (replies, connection) = opened.map_err(|_| PoolError::Late)??;
+        Ok((self.skip_preamble(caller, replies, preamble)?, connection))
+    }
+
     /// Runs a blocking command on a dedicated connection. Dropping the future or reaching the caller's deadline cancels it.
     ///
     /// # Errors
@@ -262,20 +321,17 @@ impl Pool {
         &self,
         queue: &Queue,
         caller: &Caller,
-        Encoded { mut bytes, preamble, preamble_bytes }: Encoded,
+        call: Encoded,
         count: usize,
         is_reusable: bool,
         may_repeat: bool,
     ) -> Result<Vec<Value>, PoolError> {
         let tenant = self.identify(queue, caller).await?.unwrap_or_else(|| self.tenants().of(caller));
         let _permit = self.reserved.is_none().then(|| self.shared.dedicated_calls.try_take(&tenant, 1)).transpose()?;
-        // The connection counts toward `maxclients`, so the server charges it to the caller too.
-        let mut reserve = Vec::new();
-        put_request(&mut reserve, &[b"GATEWAY", b"RESERVE"]);
-        bytes.splice(preamble_bytes..preamble_bytes, reserve);
+        let Encoded { bytes, preamble, .. } = call.reserving();
         let attempt = || async {
-            let call = self.shared.dedicated.call(&queue.target, &bytes, preamble + 1 + count, is_reusable);
-            self.skip_preamble(caller, timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble + 1)
+            let call = self.shared.dedicated.call(&queue.target, &bytes, preamble + count, is_reusable);
+            self.skip_preamble(caller, timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
         };
         if may_repeat && queue.target.follows_leader { forward::on_leader(caller.until, attempt).await } else { attempt().await }
     }
@@ -352,6 +408,11 @@ impl Pool {
     pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, PoolError> {
         let mut bytes = Vec::new();
         put_request(&mut bytes, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+        if self.node != Route::Local {
+            let target = self.node_target(self.node);
+            let call = Box::pin(timeout(TIMEOUT, self.shared.dedicated.call(&target, &bytes, 1, false)));
+            return only(call.await.map_err(|_| PoolError::Late)??);
+        }
         only(self.shared.own.send(None, bytes, 1, Instant::now() + TIMEOUT).await?)
     }
 }

@@ -184,6 +184,7 @@ fn expected_slot<W: AsRef<[u8]>>(args: &[W]) -> Option<Slot> {
     Some(match arg(0)?.split(|byte| *byte == b'.').next()? {
         b"KV" | b"LEASE" | b"LOCK" | b"ELECTION" => Slot::of(COORDINATION_STORE),
         b"JOB" => Slot::of(&[b"job/", arg(1)?].concat()),
+        b"MEMORY" => Slot::of(arg(2)?),
         name if KEY_COMMANDS.iter().any(|command| command.as_bytes() == name) => Slot::of(arg(1)?),
         _ if forward::is_script(args) && arg(2)? != b"0" => Slot::of(arg(3)?),
         _ => return None,

@@ -1,9 +1,9 @@
-//! Paginated key listing by prefix, built on `SCAN`.
+//! Paginated key listing by pattern, built on `SCAN`.
 
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::{Pool, PoolError};
-use crate::routing::PartitionMap;
+use crate::routing::{MAP_TTL, PartitionMap};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use futures_util::future::try_join_all;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Maximum `COUNT` of one `SCAN`.
 const STEP_KEYS_MAX: usize = 1000;
 
-/// Maximum `SCAN` calls per page. A sparse prefix yields a short page and a cursor.
+/// Maximum `SCAN` calls per page. A sparse pattern yields a short page and a cursor.
 const STEPS_MAX: usize = 200;
 
 /// Size limit for keys carried in a cursor, which must fit in a URL.
@@ -21,8 +21,8 @@ const REST_BYTES_MAX: usize = 4096;
 
 /// Scan parameters.
 pub(crate) struct KeyScan<'a> {
-    /// Key prefix.
-    pub(crate) prefix: &'a [u8],
+    /// A glob pattern.
+    pub(crate) pattern: &'a [u8],
     /// Data type filter, as reported by `TYPE`.
     pub(crate) kind: Option<&'a str>,
     /// Page size.
@@ -72,7 +72,6 @@ impl Pool {
     /// If there is no reply, or it is an error.
     pub(crate) async fn walk(&self, caller: &Caller, walk: &KeyScan<'_>, start: Start) -> Result<Page, PoolError> {
         let Start { rest: mut keys, mut cursor } = start;
-        let pattern = pattern_of(walk.prefix);
         let mut look_at = walk.keys_max.min(STEP_KEYS_MAX);
         for _ in 0..STEPS_MAX {
             let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else { break };
@@ -80,7 +79,7 @@ impl Pool {
             let map = self.partition_map(Duration::ZERO).await;
             let pools: Vec<Pool> = map.groups().into_iter().map(|group| self.in_group(group)).collect();
             let steps: Vec<_> =
-                pools.iter().map(|pool| pool.step(caller, walk.kind, &pattern, at, look_at.div_ceil(pools.len()))).collect();
+                pools.iter().map(|pool| pool.step(caller, walk.kind, walk.pattern, at, look_at.div_ceil(pools.len()))).collect();
             let (next, found) = merge(&map, try_join_all(steps).await?);
             if found.len() > missing && look_at > missing {
                 // Too many keys: repeat the step with a smaller count.
@@ -98,6 +97,13 @@ impl Pool {
             keys.append(&mut rest);
         }
         Ok(Page { keys, next: Start { rest, cursor }.told() })
+    }
+
+    /// The number of keys in the caller's namespace, in all groups.
+    pub(crate) async fn count_keys(&self, caller: &Caller) -> Result<i64, PoolError> {
+        let count = |group| async move { answer::integer(self.in_group(group).ask(caller, &["DBSIZE"]).await?) };
+        let groups = self.partition_map(MAP_TTL).await.groups();
+        Ok(try_join_all(groups.into_iter().map(count).collect::<Vec<_>>()).await?.into_iter().sum())
     }
 
     async fn step(
@@ -133,7 +139,7 @@ fn merge(map: &PartitionMap, steps: Vec<(u64, Vec<Vec<u8>>)>) -> (u64, Vec<Vec<u
 }
 
 /// Escapes a prefix into a `SCAN` pattern.
-fn pattern_of(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn pattern_of(prefix: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(prefix.len() + 1);
     for byte in prefix {
         if b"*?[]\\".contains(byte) {

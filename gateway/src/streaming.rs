@@ -17,6 +17,12 @@ impl BodySender {
         self.send_with(|| frame).await;
     }
 
+    /// Sends a server-sent event. Compact JSON has no line breaks, so keys and values cannot forge one.
+    pub(crate) async fn send_event(&self, name: &str, id: Option<i64>, data: serde_json::Value) {
+        let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+        self.send(Frame::data(format!("event: {name}\n{id}data: {data}\n\n").into())).await;
+    }
+
     /// Makes the frame once there is space for it, so that nothing is lost if the call is cancelled.
     pub(crate) async fn send_with(&self, frame: impl FnOnce() -> Frame<Bytes>) {
         // If the body is gone, this task is about to be aborted.

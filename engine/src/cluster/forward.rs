@@ -5,12 +5,12 @@
 //! authenticates, authorizes and audits each caller as it does for its own gateway. No node learns another's gateway secret.
 //!
 //! `<gateway socket>.route` does the same for any group of a sharded cluster. There, three bytes follow the handshake: `G` and a
-//! group's number, or `S` and a slot, as a big-endian `u16`.
+//! group's number, or `S` and a slot, as a big-endian `u16`. `M` and a big-endian `u64` select a member of this group.
 
 use super::Node;
 pub use crate::compat::in_forward::start;
 use config::gateway_socket::GatewaySocket;
-use replication::GroupId;
+use replication::{GroupId, MemberId};
 use rustix::net::sockopt::socket_peercred;
 use shards::slot::SLOT_COUNT;
 use shards::{PartitionId, Slot};
@@ -50,15 +50,21 @@ fn route(mut stream: UnixStream, node: &impl Node, gateway: &GatewaySocket, is_r
     let mut received = vec![0; gateway.handshake().len()];
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.read_exact(&mut received)?;
-    let mut destination = [0; 3];
+    let mut destination = [0; 9];
     if is_routed {
-        stream.read_exact(&mut destination)?;
+        stream.read_exact(&mut destination[..1])?;
+        let end = if destination[0] == b'M' { 9 } else { 3 };
+        stream.read_exact(&mut destination[1..end])?;
     }
     stream.set_read_timeout(None)?;
     if !received.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().is_some_and(|secret| gateway.opens_to(secret)) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     let shard = node.replica_set().handle().ok_or(io::ErrorKind::Unsupported)?;
+    if let [b'M', member @ ..] = destination {
+        shard.tunnel(MemberId(u64::from_be_bytes(member)), stream);
+        return Ok(());
+    }
     if let Some(view) = node.view().filter(|_| is_routed) {
         let group = match (destination[0], u16::from_be_bytes([destination[1], destination[2]])) {
             (b'G', group) => GroupId(group),

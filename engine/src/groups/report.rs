@@ -10,7 +10,7 @@ use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Describes `map` with what this node knows about the members.
 pub(crate) fn summary(node: &dyn Node, map: &ClusterMap) -> Value {
-    let member = |Member { id, info, role, health, .. }: &Member| json!({ "id": id, "client_address": info.client_address, "peer_address": info.peer_address, "role": role, "health": health });
+    let member = |Member { id, info, role, health, .. }: &Member| json!({ "id": id, "client_address": info.client_address, "peer_address": info.peer_address, "http_address": info.http_address, "role": role, "health": health });
     let group = |group: &Group| {
         let topology = node.topology(group.id);
         json!({

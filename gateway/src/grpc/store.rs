@@ -4,7 +4,7 @@ use super::caller_of;
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
-use crate::scan::{KeyScan, start_of};
+use crate::scan::{KeyScan, pattern_of, start_of};
 use shards::wire::Value;
 use tonic::{Request, Response, Status};
 use wire::kv_store_server::KvStore;
@@ -68,7 +68,8 @@ impl KvStore for Store {
         while pairs.len() < limit {
             let start = start_of(&next_page_token)
                 .ok_or_else(|| Status::invalid_argument("page_token: expected a token from a previous response"))?;
-            let walk = KeyScan { prefix: prefix.as_bytes(), kind: Some("string"), keys_max: PAGE_KEYS.min(limit - pairs.len()) };
+            let walk =
+                KeyScan { pattern: &pattern_of(prefix.as_bytes()), kind: Some("string"), keys_max: PAGE_KEYS.min(limit - pairs.len()) };
             let page = self.0.walk(&caller, &walk, start).await?;
             let some = self.with_values(&caller, page.keys).await?;
             bytes += some.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();

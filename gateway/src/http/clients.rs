@@ -1,7 +1,8 @@
 //! `/v1/clients`: list and close client connections.
 
 use super::error::{ApiError, Reply};
-use super::input::{Name, QueryParams, Session, check_limit};
+use super::input::{Name, QueryParams, check_limit};
+use super::nodes::{NodeScope, NodeSession};
 use crate::answer::{self, Fields};
 use axum::Json;
 use axum::http::StatusCode;
@@ -31,6 +32,8 @@ pub(super) struct Client {
     command: String,
     /// Client library name, if reported.
     library: String,
+    /// Whether it belongs to a gateway, a SQL process or another node. Those serve many callers and cannot be closed.
+    is_internal: bool,
 }
 
 /// Query parameters.
@@ -49,10 +52,10 @@ fn clients_default() -> usize {
 
 /// List client connections, oldest first.
 #[utoipa::path(
-    get, path = "/v1/clients", tag = "operators", params(Wanted),
+    get, path = "/v1/clients", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Up to `limit` connections.", body = Vec<Client>))
 )]
-pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Client>> {
+pub(super) async fn list(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Client>> {
     check_limit(wanted.limit, CLIENTS_MAX)?;
     let lines = answer::text(session.ask(&["CLIENT", "LIST"]).await?)?;
     let clients = lines.lines().take(wanted.limit).map(|line| {
@@ -68,6 +71,8 @@ pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Want
             memory: fields.number("tot-mem"),
             command: fields.text("cmd"),
             library: fields.text("lib-name"),
+            // Only the internal socket has neither an address nor a path.
+            is_internal: fields.text("laddr") == "?:0",
         }
     });
     Ok(Json(clients.collect()))
@@ -75,10 +80,10 @@ pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Want
 
 /// Close a connection.
 #[utoipa::path(
-    delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path)),
+    delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path), NodeScope),
     responses((status = 204, description = "The connection was closed."))
 )]
-pub(super) async fn remove(session: Session, Name(id): Name) -> Result<StatusCode, ApiError> {
+pub(super) async fn remove(NodeSession { session, .. }: NodeSession, Name(id): Name) -> Result<StatusCode, ApiError> {
     let killed = session.ask(&[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
     match answer::integer(killed)? {
         0 => Err(ApiError::not_found("client")),

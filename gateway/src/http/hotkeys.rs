@@ -3,6 +3,7 @@
 use super::datum::Datum;
 use super::error::{ApiError, Reply};
 use super::input::{QueryParams, Session, check_limit};
+use super::nodes::{NodeScope, NodeSession};
 use crate::answer;
 use crate::pool::PoolError;
 use crate::store::FromReply;
@@ -51,10 +52,10 @@ fn keys_default() -> usize {
 
 /// List the most accessed keys.
 #[utoipa::path(
-    get, path = "/v1/hotkeys", tag = "operators", params(Wanted),
+    get, path = "/v1/hotkeys", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Keys by descending access rate.", body = Vec<HotKey>))
 )]
-pub(super) async fn hot(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<HotKey>> {
+pub(super) async fn hot(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<HotKey>> {
     let read = |[key, db, reads, writes]: [Value; 4]| {
         Ok(HotKey {
             key: Datum::from_reply(key)?,
@@ -68,10 +69,10 @@ pub(super) async fn hot(session: Session, QueryParams(wanted): QueryParams<Wante
 
 /// List the largest keys.
 #[utoipa::path(
-    get, path = "/v1/bigkeys", tag = "operators", params(Wanted),
+    get, path = "/v1/bigkeys", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Keys by descending memory usage.", body = Vec<BigKey>))
 )]
-pub(super) async fn big(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<BigKey>> {
+pub(super) async fn big(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<BigKey>> {
     let read = |[key, db, kind, bytes]: [Value; 4]| {
         let key = Datum::from_reply(key)?;
         Ok(BigKey { key, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })

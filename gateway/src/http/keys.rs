@@ -1,4 +1,4 @@
-//! `/v1/keys`: raw values with conditional requests, and listing by prefix.
+//! `/v1/keys`: raw values with conditional requests, and listing by prefix or pattern.
 
 use super::datum::Datum;
 use super::error::{ApiError, Reply};
@@ -6,14 +6,16 @@ use super::input::{Body, Name, QueryParams, Scope, Session, check_limit, query_b
 use super::values::DOCUMENT_TYPE;
 use crate::answer;
 use crate::pool::PoolError;
-use crate::scan::{KeyScan, start_of};
+use crate::scan::{self, KeyScan, pattern_of, start_of};
 use axum::Json;
-use axum::extract::RawQuery;
+use axum::extract::FromRequestParts;
 use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
+use std::convert::Infallible;
 use utoipa::{IntoParams, ToSchema};
 
 /// Maximum and default value of `limit`.
@@ -158,6 +160,42 @@ fn keys_default() -> usize {
     KEYS_DEFAULT
 }
 
+/// Which keys to list.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct KeyFilter {
+    /// Key prefix. By default all keys are listed.
+    #[param(value_type = Option<String>)]
+    prefix: Vec<u8>,
+    /// A glob pattern, as in `SCAN`, for the part of a key that follows `prefix`.
+    #[param(value_type = Option<String>)]
+    pattern: Option<Vec<u8>>,
+    /// List only keys of this type.
+    r#type: Option<String>,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for KeyFilter {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<KeyFilter, Infallible> {
+        let [prefix, pattern, kind] = ["prefix", "pattern", "type"].map(|name| query_bytes(parts.uri.query().unwrap_or_default(), name));
+        Ok(KeyFilter { prefix: prefix.unwrap_or_default(), pattern, r#type: kind.map(|kind| String::from_utf8_lossy(&kind).into_owned()) })
+    }
+}
+
+impl KeyFilter {
+    pub(super) async fn scan(&self, session: &Session, cursor: &str, keys_max: usize) -> Result<scan::Page, ApiError> {
+        let start = start_of(cursor).ok_or_else(ApiError::bad_cursor)?;
+        let mut pattern = pattern_of(&self.prefix);
+        if let Some(rest) = &self.pattern {
+            // It replaces the final `*`.
+            pattern.pop();
+            pattern.extend(rest);
+        }
+        Ok(session.pool.walk(&session.caller, &KeyScan { pattern: &pattern, kind: self.r#type.as_deref(), keys_max }, start).await?)
+    }
+}
+
 /// A page of key names.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Page {
@@ -168,17 +206,15 @@ pub(super) struct Page {
     cursor: Option<String>,
 }
 
-/// List keys by prefix, with pagination.
+/// List keys by prefix or pattern, with pagination.
 #[utoipa::path(
     get, path = "/v1/keys", tag = "keys",
-    params(("prefix" = Option<String>, Query, description = "Key prefix. By default all keys are listed."), Wanted, Scope),
+    params(KeyFilter, Wanted, Scope),
     responses((status = 200, description = "A page of keys.", body = Page))
 )]
-pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>, RawQuery(query): RawQuery) -> Reply<Page> {
+pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>, filter: KeyFilter) -> Reply<Page> {
     check_limit(wanted.limit, KEYS_MAX)?;
-    let prefix = query_bytes(query.as_deref().unwrap_or_default(), "prefix").unwrap_or_default();
-    let start = start_of(&wanted.cursor).ok_or_else(ApiError::bad_cursor)?;
-    let page = session.pool.walk(&session.caller, &KeyScan { prefix: &prefix, kind: None, keys_max: wanted.limit }, start).await?;
+    let page = filter.scan(&session, &wanted.cursor, wanted.limit).await?;
     Ok(Json(Page { keys: page.keys.into_iter().map(Datum::from).collect(), cursor: page.next }))
 }
 

@@ -2,13 +2,14 @@
 
 use super::error::{ApiError, Reply};
 use super::input::{QueryParams, Session};
+use super::nodes::{NodeScope, NodeSession};
 use crate::answer::{self, Fields};
 use crate::config::{SettingInfo, Setup};
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use utoipa::{IntoParams, ToSchema};
 
 /// Users are read from the leader, and the other findings matter most when there is none.
@@ -20,14 +21,23 @@ pub(super) struct Since {
     /// Return only samples with a later `time_ms`.
     #[param(format = "uint64")]
     after_ms: Option<u64>,
+    /// How far to go back.
+    #[param(minimum = 1, maximum = 24, default = 1)]
+    hours: Option<u64>,
 }
 
-/// Five seconds of activity.
+/// Five seconds of activity, or up to a minute if it is older than an hour.
 #[derive(Deserialize, Serialize, ToSchema)]
 struct MetricsSample {
     /// The end of the interval, in Unix milliseconds.
     time_ms: u64,
+    /// The time that the sample covers.
+    #[serde(default = "interval_ms_default")]
+    interval_ms: u64,
     commands_per_s: f64,
+    /// The number of reads behind `hit_rate`.
+    #[serde(default)]
+    reads: u64,
     /// Fraction of reads that found their key; null without reads.
     hit_rate: Option<f64>,
     /// Memory that counts toward `maxmemory`.
@@ -40,6 +50,11 @@ struct MetricsSample {
     core_load: Vec<f64>,
 }
 
+/// For a node of an earlier release.
+fn interval_ms_default() -> u64 {
+    5000
+}
+
 /// Recent metrics and the memory forecast.
 #[derive(Serialize, ToSchema)]
 pub(super) struct TimeSeries {
@@ -49,16 +64,19 @@ pub(super) struct TimeSeries {
     memory_full_in_s: Option<u64>,
 }
 
-/// Get the last hour of the main metrics. Requires permission to run `INFO`.
+/// Get up to a day of the main metrics. Requires permission to run `INFO`.
 #[utoipa::path(
-    get, path = "/v1/timeseries", tag = "operators", params(Since),
-    responses((status = 200, description = "Up to 720 samples.", body = TimeSeries))
+    get, path = "/v1/timeseries", tag = "operators", params(Since, NodeScope),
+    responses((status = 200, description = "720 samples for the last hour, and 60 for each earlier one.", body = TimeSeries))
 )]
-pub(super) async fn read(session: Session, QueryParams(since): QueryParams<Since>) -> Reply<TimeSeries> {
+pub(super) async fn read(NodeSession { session, .. }: NodeSession, QueryParams(since): QueryParams<Since>) -> Reply<TimeSeries> {
+    let hours @ 1..=24 = since.hours.unwrap_or(1) else { return Err(ApiError::malformed("hours: expected a number from 1 to 24")) };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let start_ms = (now.saturating_sub(Duration::from_secs(hours * 3600)).as_millis() as u64).max(since.after_ms.unwrap_or(0));
     let info = answer::text(session.ask(&["INFO", "memory"]).await?)?;
     let mut samples: Vec<MetricsSample> = Vec::new();
     loop {
-        let after_ms = samples.last().map(|last| last.time_ms).or(since.after_ms).unwrap_or(0).to_string();
+        let after_ms = samples.last().map_or(start_ms, |last| last.time_ms).to_string();
         let page = answer::text(session.pool.ask_as_gateway(&["GATEWAY", "METRICS", "HISTORY", &after_ms]).await?)?;
         let page: Vec<MetricsSample> = serde_json::from_str(&page).map_err(|_| ApiError::internal())?;
         if page.is_empty() {

@@ -2,7 +2,8 @@
 
 use super::datum::Datum;
 use super::error::{ApiError, Reply};
-use super::input::{QueryParams, Session, check_limit};
+use super::input::{QueryParams, check_limit};
+use super::nodes::{NodeScope, NodeSession};
 use crate::answer;
 use crate::pool::PoolError;
 use crate::store::FromReply;
@@ -71,10 +72,10 @@ fn requests_default() -> usize {
 
 /// List commands slower than `slowlog-log-slower-than`, newest first.
 #[utoipa::path(
-    get, path = "/v1/slowlog", tag = "operators", params(Wanted),
+    get, path = "/v1/slowlog", tag = "operators", params(Wanted, NodeScope),
     responses((status = 200, description = "Up to `limit` entries.", body = Vec<Slow>))
 )]
-pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Slow>> {
+pub(super) async fn list(NodeSession { session, .. }: NodeSession, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Slow>> {
     check_limit(wanted.limit, REQUESTS_MAX)?;
     let found = answer::parts(session.ask(&["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
     Ok(Json(found.into_iter().map(slow_of).collect::<Result<_, _>>()?))
@@ -106,8 +107,8 @@ fn slow_of(told: Value) -> Result<Slow, PoolError> {
 }
 
 /// Clear the slow log.
-#[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", responses((status = 204, description = "The slow log was cleared.")))]
-pub(super) async fn clear(session: Session) -> Result<StatusCode, ApiError> {
+#[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", params(NodeScope), responses((status = 204, description = "The slow log was cleared.")))]
+pub(super) async fn clear(NodeSession { session, .. }: NodeSession) -> Result<StatusCode, ApiError> {
     session.ask(&["SLOWLOG", "RESET"]).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,7 +1,7 @@
 //! `/v1/status`: a summary of the server's state. `/metrics` has the details.
 
 use super::error::Reply;
-use super::input::Session;
+use super::nodes::{NodeScope, NodeSession};
 use crate::answer::{self, Fields};
 use axum::Json;
 use serde::Serialize;
@@ -107,8 +107,8 @@ struct Core {
 }
 
 /// Get the server status.
-#[utoipa::path(get, path = "/v1/status", tag = "operators", responses((status = 200, description = "The server status.", body = Status)))]
-pub(super) async fn tell(session: Session) -> Reply<Status> {
+#[utoipa::path(get, path = "/v1/status", tag = "operators", params(NodeScope), responses((status = 200, description = "The server status.", body = Status)))]
+pub(super) async fn tell(NodeSession { session, .. }: NodeSession) -> Reply<Status> {
     let text = answer::text(session.ask(&["INFO"]).await?)?;
     let info = Fields::of_info(&text);
     let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {

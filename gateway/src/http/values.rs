@@ -5,9 +5,9 @@
 use super::datum::Datum;
 use super::error::{ApiError, Reply};
 use super::input::{QueryParams, Scope, Session, check_limit, query_bytes};
+use super::keys::KeyFilter;
 use crate::answer;
 use crate::pool::PoolError;
-use crate::scan::{KeyScan, start_of};
 use axum::Json;
 use axum::extract::RawQuery;
 use serde::{Deserialize, Serialize};
@@ -42,10 +42,18 @@ impl Paging {
 
 /// The first 64 KiB of a key or element.
 #[derive(Serialize, ToSchema)]
-struct Excerpt {
+pub(super) struct Excerpt {
     data: Datum,
     /// Number of bytes that follow `data`.
     omitted_bytes: usize,
+}
+
+impl Excerpt {
+    /// The size of `data` as text.
+    pub(super) fn len(&self) -> usize {
+        let (Datum::Text(text) | Datum::Bytes { base64: text }) = &self.data;
+        text.len()
+    }
 }
 
 impl From<Vec<u8>> for Excerpt {
@@ -72,43 +80,61 @@ struct KeySummary {
     r#type: Option<String>,
     /// Null if the key does not expire or the caller may not read it.
     ttl_ms: Option<i64>,
+    /// As reported by `MEMORY USAGE`. Present with `sizes=true`, if the caller may read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory_bytes: Option<i64>,
 }
 
 /// A page of keys, unordered.
 #[derive(Serialize, ToSchema)]
 pub(super) struct KeySummaries {
     keys: Vec<KeySummary>,
+    /// The number of keys in the namespace. Present with `total=true`, if the caller may run `DBSIZE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<i64>,
     /// Cursor for the next page; null on the last page.
     cursor: Option<String>,
 }
 
-/// List keys by prefix, with their types and TTLs.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Details {
+    /// Add each key's memory usage.
+    #[serde(default)]
+    sizes: bool,
+    /// Count the namespace's keys.
+    #[serde(default)]
+    total: bool,
+}
+
+/// List keys by prefix or pattern, with their types and TTLs.
 #[utoipa::path(
-    get, path = "/v1/key-summaries", tag = "keys",
-    params(
-        ("prefix" = Option<String>, Query, description = "Key prefix."),
-        ("type" = Option<String>, Query, description = "List only keys of this type."),
-        Paging, Scope,
-    ),
+    get, path = "/v1/key-summaries", tag = "keys", params(KeyFilter, Details, Paging, Scope),
     responses((status = 200, description = "A page of keys.", body = KeySummaries))
 )]
 pub(super) async fn list(
-    Session { pool, caller }: Session,
+    session: Session,
+    filter: KeyFilter,
+    QueryParams(details): QueryParams<Details>,
     QueryParams(paging): QueryParams<Paging>,
-    RawQuery(query): RawQuery,
 ) -> Reply<KeySummaries> {
-    let [prefix, kind] = ["prefix", "type"].map(|name| query_bytes(query.as_deref().unwrap_or_default(), name));
-    let (prefix, kind) = (prefix.unwrap_or_default(), kind.as_deref().map(String::from_utf8_lossy));
-    let start = start_of(paging.cursor.as_deref().unwrap_or_default()).ok_or_else(ApiError::bad_cursor)?;
-    let page = pool.walk(&caller, &KeyScan { prefix: &prefix, kind: kind.as_deref(), keys_max: paging.limit()? }, start).await?;
-    let requests: Vec<[&[u8]; 2]> = page.keys.iter().flat_map(|key| [[&b"TYPE"[..], key], [b"PTTL", key]]).collect();
-    let mut replies = pool.ask_all(&caller, &requests).await?.into_iter();
+    let page = filter.scan(&session, paging.cursor.as_deref().unwrap_or_default(), paging.limit()?).await?;
+    let Session { pool, caller } = &session;
+    let mut requests: Vec<Vec<&[u8]>> = Vec::new();
+    for key in &page.keys {
+        requests.extend([vec![&b"TYPE"[..], key], vec![b"PTTL", key]]);
+        requests.extend(details.sizes.then(|| vec![&b"MEMORY"[..], b"USAGE", key]));
+    }
+    let mut replies = pool.ask_all(caller, &requests).await?.into_iter();
     let summary = |key: Vec<u8>| KeySummary {
         key: key.into(),
         r#type: replies.next().and_then(|kind| answer::text(kind).ok()),
         ttl_ms: replies.next().and_then(ttl_ms),
+        memory_bytes: details.sizes.then(|| answer::integer(replies.next()?).ok()).flatten(),
     };
-    Ok(Json(KeySummaries { keys: page.keys.into_iter().map(summary).collect(), cursor: page.next }))
+    let keys = page.keys.into_iter().map(summary).collect();
+    let total = if details.total { pool.count_keys(caller).await.ok() } else { None };
+    Ok(Json(KeySummaries { keys, total, cursor: page.next }))
 }
 
 fn ttl_ms(reply: Value) -> Option<i64> {

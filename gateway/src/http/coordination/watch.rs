@@ -13,7 +13,6 @@ use axum::Json;
 use axum::http::HeaderMap;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::IntoResponse;
-use hyper::body::Frame;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::time::Duration;
@@ -133,7 +132,7 @@ pub(super) async fn stream(
             send_changes(&store, &watcher, ready, &out).await
         };
         if let Err(error) = streamed.await {
-            send(&out, "error", None, json!(ApiError::from(error).into_problem())).await;
+            out.send_event("error", None, json!(ApiError::from(error).into_problem())).await;
         }
     });
     Ok(([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")], body))
@@ -147,7 +146,7 @@ async fn send_snapshot(store: &Store, range: KeyRange, revision: i64, out: &Body
         let page = store.renewed().page(&request).await?;
         let entries: Vec<VersionedEntry> = page.entries.into_iter().map(Into::into).collect();
         let (first, last) = (request.key == range.key, page.next.is_none());
-        send(out, "snapshot", None, json!({"revision": revision, "first": first, "last": last, "entries": entries})).await;
+        out.send_event("snapshot", None, json!({"revision": revision, "first": first, "last": last, "entries": entries})).await;
         let Some(next) = page.next else { return Ok(()) };
         request.key = next;
     }
@@ -156,19 +155,13 @@ async fn send_snapshot(store: &Store, range: KeyRange, revision: i64, out: &Body
 async fn send_changes(store: &Store, watcher: &Watcher, mut ready: UnboundedReceiver<i64>, out: &BodySender) -> Result<(), PoolError> {
     loop {
         let revision = watcher.revision();
-        send(out, "progress", Some(revision), json!(Revision { revision })).await;
+        out.send_event("progress", Some(revision), json!(Revision { revision })).await;
         while let Ok(Some(_)) = timeout(PROGRESS_INTERVAL, ready.recv()).await {
             for events in watcher.read(store, None).await?.chunk_by(|a, b| a.revision() == b.revision()) {
                 let revision = events[0].revision();
                 let events: Vec<KeyEvent> = events.iter().cloned().map(Into::into).collect();
-                send(out, "change", Some(revision), json!({"revision": revision, "events": events})).await;
+                out.send_event("change", Some(revision), json!({"revision": revision, "events": events})).await;
             }
         }
     }
-}
-
-/// Compact JSON has no line breaks, so keys and values cannot forge an event.
-async fn send(out: &BodySender, name: &str, id: Option<i64>, data: serde_json::Value) {
-    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
-    out.send(Frame::data(format!("event: {name}\n{id}data: {data}\n\n").into())).await;
 }
