@@ -94,6 +94,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     });
     let (gateway, listening) = gateway.unzip();
     let bound = listening.flatten().unwrap_or_default();
+    bound.standard.http.iter().take(1).for_each(|http| samples::load_tables(http.port()));
     println!("{}{}", banner(&server, &bound), hints(port, &bound, options.keys));
     handle_signals(&server, signals, None);
     let shared = Arc::clone(&server.shared);
@@ -138,20 +139,6 @@ Press Ctrl-C to stop. No data is saved."
     )
 }
 
-/// Configuration with history, registered services, and an election with a standby.
-const COORDINATION: &[&str] = &[
-    "KV.PUT /config/mode safe",
-    "KV.PUT /config/workers 4",
-    "KV.TXN IF VALUE /config/workers = 4 THEN PUT /config/workers 8 PUT /config/flags/new-checkout on",
-    "LEASE.GRANT 86400000 ID 1",
-    "LEASE.GRANT 86400000 ID 2",
-    "KV.PUT /services/api/node-1 192.0.2.1:8080 LEASE 1",
-    "KV.PUT /services/api/node-2 192.0.2.2:8080 LEASE 2",
-    "ELECTION.CAMPAIGN /elections/scheduler 1 node-1",
-    "ELECTION.CAMPAIGN /elections/scheduler 2 node-2 STAY",
-    "LOCK.ACQUIRE /locks/migration 2",
-];
-
 /// Writes the sample data and generates the load, as an ordinary client.
 struct Client {
     connection: Connection,
@@ -185,9 +172,6 @@ impl Client {
             self.exchange(&batch, (last - first) as usize)?;
         }
         samples::load(self)?;
-        let mut batch = Vec::new();
-        COORDINATION.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
-        self.exchange(&batch, COORDINATION.len())?;
         self.place_orders()?;
         self.add_jobs()?;
         Ok(())

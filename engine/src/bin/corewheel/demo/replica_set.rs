@@ -46,6 +46,7 @@ pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn
         println!("Spreading the sample data over {} groups...", options.groups);
         demo.wait_until(|demo| stop.is_finished() || first(demo).is_some_and(|mut client| client.balance().unwrap_or(false)))?;
     }
+    super::samples::load_tables(demo.nodes[0].http_port);
     demo.print_hints(options.keys);
     let mut leaders: Vec<(Option<Client>, u16)> = (0..options.groups).map(|_| (None, 0)).collect();
     while !stop.is_finished() {
@@ -151,9 +152,6 @@ impl Demo {
             println!("  port {port}  http://127.0.0.1:{http_port}{listeners}{group}  pid {pid}");
         }
         let Node { port, http_port, .. } = &self.nodes[0];
-        // The sample load runs on the leader, so its console has the most to show.
-        let leader = self.leader(0).and_then(|(port, _)| self.nodes.iter().find(|node| node.port == port));
-        let console_port = leader.map_or(*http_port, |node| node.http_port);
         let commands: &[&str] = match self.groups {
             1 => &["cluster status", "cluster transfer-leader", "cluster verify"],
             _ => &["cluster groups", "cluster drain g1 --dry-run", "cluster backup", "cli -c"],
@@ -161,7 +159,7 @@ impl Demo {
         let commands = commands.iter().map(|command| format!("  corewheel {command} -p {port}")).collect::<Vec<_>>().join("\n");
         println!(
             "
-Console: http://127.0.0.1:{console_port}/console/
+Console: http://127.0.0.1:{http_port}/console/
 
 Loaded {keys} sample keys. Try these in another terminal:
 

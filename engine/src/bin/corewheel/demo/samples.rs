@@ -1,30 +1,45 @@
 //! Sample data that gives each page of the console something to show.
 
-use super::{Client, request};
+use super::{BEAT_INTERVAL, Client, TIMEOUT, request};
 use client::Error;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::Instant;
 
-const COMMANDS: &[&str] = &[
-    "HSET product:1001 name Keyboard price 89.00 currency EUR stock 42",
-    "HSET product:1002 name Monitor price 249.00 currency EUR stock 7",
-    "FT.CREATE products PREFIX 1 product: SCHEMA name TEXT price NUMERIC currency TAG stock NUMERIC",
-    "SADD product:1001:tags hardware wireless sale",
-    "RPUSH queue:emails welcome:17 receipt:2041 receipt:2042 reminder:9",
-    "XADD events:orders * order 2041 status paid",
-    "XADD events:orders * order 2041 status shipped",
-    "SETBIT bitmap:active-users 1000000 1",
-    "NAMESPACE CREATE cache max-memory 256mb eviction allkeys-lru default-ttl 3600",
-    "NAMESPACE CREATE staging max-keys 100000 max-ops 5000",
-    "ACL SETUSER reporting on ~* +@read",
-    "ACL ADDTOKEN reporting dashboard",
-    "CONFIG SET slowlog-log-slower-than 500 hotkeys-sample 4",
-];
+/// One command per line, with spaces only between arguments.
+const COMMANDS: &str = include_str!("samples.txt");
 
 /// Slow enough to appear in the slow log.
 const LEADERBOARD: &str = "for i = 1, 5000 do redis.call('ZADD', KEYS[1], i * 7919 % 10007, 'player:' .. i) end";
 
 pub(super) fn load(client: &mut Client) -> Result<(), Error> {
     let mut batch = Vec::new();
-    COMMANDS.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
+    COMMANDS.lines().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
     request(&mut batch, &["EVAL", LEADERBOARD, "1", "leaderboard"]);
-    client.exchange(&batch, COMMANDS.len() + 1)
+    client.exchange(&batch, COMMANDS.lines().count() + 1)
+}
+
+/// Creates the sample tables if SQL is installed. The demo is useful without them, so a failure is only reported.
+pub(super) fn load_tables(http_port: u16) {
+    let started = Instant::now();
+    while crate::sql_process::path().is_file() {
+        let response = post_tables(http_port).unwrap_or_else(|error| error.to_string());
+        match response.split(' ').nth(1) {
+            Some("200") => return,
+            // The SQL process is still starting.
+            Some("409" | "503") if started.elapsed() < TIMEOUT / 4 => std::thread::sleep(BEAT_INTERVAL),
+            _ => return eprintln!("Cannot create the sample tables: {}", response.lines().last().unwrap_or_default()),
+        }
+    }
+}
+
+fn post_tables(http_port: u16) -> io::Result<String> {
+    let (body, mut response) = (serde_json::json!({ "query": include_str!("samples.sql") }).to_string(), String::new());
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, http_port))?;
+    write!(
+        stream,
+        "POST /v1/sql HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )?;
+    stream.read_to_string(&mut response).map(|_| response)
 }
