@@ -1,4 +1,4 @@
-"""Measures how fast the console's data page opens, and the server CPU that an open overview costs.
+"""Measures how fast the console's key list and key tree open, and the server CPU that an open overview costs.
 
 Needs Chromium, and `npm install` in gateway/console.
 """
@@ -18,6 +18,7 @@ from judge.gateway import Gateway
 
 VISIT = Path(__file__).resolve().parents[2] / "gateway/console/tests/visit.js"
 BATCH_KEYS = 1000
+PAGES = [("key list", "data", "tbody a"), ("key tree", "data/tree", "tbody .folder")]
 
 
 @contextmanager
@@ -47,13 +48,15 @@ def main() -> None:
     with Gateway(SimpleNamespace(server=[args.server, "server"], cores=None)) as gateway:
         with gateway.server.client(timeout=60) as client:
             for first in range(0, keys, BATCH_KEYS):
-                client.call("MSET", *(arg for index in range(first, first + BATCH_KEYS) for arg in (f"key:{index}", "value")))
+                names = (f"app{index % 10}:part{index % 97}:{index}" for index in range(first, first + BATCH_KEYS))
+                client.call("MSET", *(arg for name in names for arg in (name, "value")))
             assert client.call("DBSIZE") == keys
-        times = []
-        for _ in range(visits):
-            with visit(gateway, "data", "tbody a") as ms:
-                times.append(ms)
-        print(f"data page, {keys:,} keys: {statistics.median(times):.0f} ms ({min(times):.0f} to {max(times):.0f}); target 1000 ms")
+        for name, page, selector in PAGES:
+            times = []
+            for _ in range(visits):
+                with visit(gateway, page, selector) as ms:
+                    times.append(ms)
+            print(f"{name}, {keys:,} keys: {statistics.median(times):.0f} ms ({min(times):.0f} to {max(times):.0f}); target 1000 ms")
         idle = cpu_percent(gateway, seconds)
         with visit(gateway, "overview", ".chart"):
             watched = cpu_percent(gateway, seconds)

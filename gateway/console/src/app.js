@@ -4,9 +4,10 @@ import { ApiError, command, connection, credentials, get } from "./lib/api.js";
 import { fill, h, svg } from "./lib/dom.js";
 import { form, notifications } from "./lib/forms.js";
 import { followParams, refresh } from "./lib/panel.js";
+import { forgetPermissions } from "./lib/permissions.js";
 import { syncControls, param, route, url } from "./lib/router.js";
 import { base64, escape, utf8 } from "./lib/text.js";
-import { button, empty } from "./lib/widgets.js";
+import { button, empty, row } from "./lib/widgets.js";
 import { pages } from "./pages.js";
 
 const RECONNECT_MS = 2000;
@@ -20,6 +21,8 @@ const offline = h(
   "Disconnected from the server. Data may be out of date. Reconnecting…",
 );
 let shown = route();
+/** Puts the shared URL parameters into the links of the tabs. */
+let linkTabs = () => {};
 
 const brand = () => h("div", { class: "brand" }, h("img", { src: "logo.svg", alt: "" }), "Corewheel");
 
@@ -39,6 +42,7 @@ function showShell() {
 
 function showPage() {
   shown = route();
+  forgetPermissions();
   const [, pageId, tabId] = shown.path.split("/");
   const page = pageId ? pages.find(({ id }) => id === pageId) : pages[0];
   const tab = tabId ? page?.tabs.find(({ id }) => id === tabId) : page?.tabs[0];
@@ -52,11 +56,16 @@ function showPage() {
   document.title = `${tab?.title ?? "Not found"} · Corewheel`;
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
   if (!page || !tab) return fill(main, h("h1", {}, "Not found"), empty("There is no such page."));
-  const tabs = page.tabs.map((each) => h("a", { href: url(`/${page.id}/${each.id}`), "aria-current": each === tab && "page" }, each.title));
+  const tabs = page.tabs.map((each) => h("a", { "aria-current": each === tab && "page" }, each.title));
+  linkTabs = () => {
+    const shared = Object.fromEntries((page.shares ?? []).map((name) => [name, param(name)]));
+    tabs.forEach((link, index) => (link.href = url(`/${page.id}/${page.tabs[index].id}`, shared)));
+  };
+  linkTabs();
   fill(
     main,
     offline,
-    h("div", { class: "title" }, h("h1", {}, page.title), page.isNamespaced && namespacePicker()),
+    h("div", { class: "title" }, h("h1", {}, page.title), row(page.controls?.(), page.isNamespaced && namespacePicker())),
     tabs.length > 1 && h("nav", { class: "tabs", "aria-label": page.title }, tabs),
     tab.render(),
   );
@@ -131,6 +140,7 @@ addEventListener("hashchange", () => {
   if (!main.isConnected) return;
   const [before, now] = [shown, (shown = route())];
   const changed = [...before.params.keys(), ...now.params.keys()].filter((name) => before.params.get(name) !== now.params.get(name));
+  linkTabs();
   if (before.path === now.path && followParams(changed)) return syncControls();
   showPage();
   (main.querySelector("[autofocus]") instanceof HTMLInputElement ? mainInput() : main)?.focus({ preventScroll: true });

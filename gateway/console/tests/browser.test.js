@@ -2,6 +2,7 @@
 // SCREENSHOTS names a directory for an image of each audited view.
 
 import "./pages/data.js";
+import "./pages/browsing.js";
 import "./pages/services.js";
 import "./pages/sql.js";
 import "./pages/monitoring.js";

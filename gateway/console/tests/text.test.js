@@ -25,5 +25,6 @@ test("command lines", () => {
 test("indenting JSON keeps its strings and numbers", () => {
   const value = { 'a"{:': [1, [], {}, { b: "\\" }], c: "[,]" };
   assert.equal(indentJson(JSON.stringify(value)), JSON.stringify(value, null, 2));
+  assert.equal(indentJson(JSON.stringify(value, null, 7)), JSON.stringify(value, null, 2));
   assert.equal(indentJson("[12345678901234567890.10]"), "[\n  12345678901234567890.10\n]");
 });

@@ -5,11 +5,11 @@ import { time } from "./format.js";
 
 /** @import { Child } from "./dom.js" */
 
-/** Samples that are further apart are not joined. */
-const GAP_MS = 7500;
+/** Samples that are more intervals apart are not joined. */
+const GAP = 1.5;
 
 /**
- * @template {{time_ms: number}} T
+ * @template {{time_ms: number, interval_ms: number}} T
  * @param {string} title @param {T[]} samples At least one.
  * @param {Record<string, (sample: T) => number | null>} series
  * @param {{format: (value: number) => string, max?: number, isBinary?: boolean, note?: Child}} options
@@ -27,7 +27,7 @@ export function chart(title, samples, series, { format, max, isBinary, note }) {
     samples.forEach((sample, index) => {
       const [value, before] = [read(sample), samples[index - 1]];
       if (value === null) return;
-      if (!before || read(before) === null || sample.time_ms - before.time_ms > GAP_MS) runs.push([]);
+      if (!before || read(before) === null || sample.time_ms - before.time_ms > GAP * sample.interval_ms) runs.push([]);
       runs[runs.length - 1].push([xs[index], 100 - (100 * value) / top]);
     });
     return svg(

@@ -27,6 +27,7 @@ import { button, errorMessage } from "./widgets.js";
  * @typedef {object} Form
  * @property {string} action The label of the submit button.
  * @property {Child} [intro]
+ * @property {Child} [content] Shown between the introduction and the fields.
  * @property {Field[]} [fields]
  * @property {boolean} [isDestructive]
  * @property {(values: Record<string, string>) => Promise<unknown>} submit An error is shown in the form, which keeps its input.
@@ -45,7 +46,7 @@ export function notify(text) {
 }
 
 /** @param {Form} spec @param {Child} [cancel] */
-export function form({ action, intro, fields = [], isDestructive, submit }, cancel) {
+export function form({ action, intro, content, fields = [], isDestructive, submit }, cancel) {
   const inputs = fields.map(field);
   const problem = h("div");
   const confirm = h("button", { class: isDestructive ? "primary danger" : "primary" }, action);
@@ -53,6 +54,7 @@ export function form({ action, intro, fields = [], isDestructive, submit }, canc
     "form",
     { class: "form" },
     intro && h("p", {}, intro),
+    content,
     inputs.map(({ group }) => group),
     problem,
     h("div", { class: "row" }, cancel, confirm),
@@ -104,6 +106,7 @@ export function prompt(title, spec) {
       button("Cancel", () => dialog.close()),
     ),
   );
+  return dialog;
 }
 
 /**

@@ -23,27 +23,18 @@ export function panel(load, render, { everyMs, follows = [] } = {}) {
   const element = h("div", { class: "panel", tabindex: -1 });
   let [generation, timer, rendered] = [0, 0, ""];
 
-  /** @param {Child} content */
-  function show(content) {
-    const focused = [...element.querySelectorAll(FOCUSABLE)].findIndex((each) => each === document.activeElement);
-    const scrolled = [...element.querySelectorAll(".scroll")].map((each) => ({ left: each.scrollLeft, top: each.scrollTop }));
-    fill(element, content);
-    element.querySelectorAll(".scroll").forEach((each, index) => each.scrollTo(scrolled[index]));
-    if (focused >= 0) /** @type {HTMLElement} */ (element.querySelectorAll(FOCUSABLE)[focused] ?? element).focus({ preventScroll: true });
-  }
-
   async function update(isNew = false) {
     const current = ++generation;
     clearTimeout(timer);
     if (isNew) {
       rendered = "";
-      show(h("p", { class: "loading", role: "status" }, "Loading…"));
+      replace(element, h("p", { class: "loading", role: "status" }, "Loading…"));
     }
     try {
       const data = await load();
       if (current !== generation) return;
       const json = JSON.stringify([data]);
-      if (json !== rendered) show(render(data));
+      if (json !== rendered) replace(element, render(data));
       rendered = json;
     } catch (error) {
       const status = error instanceof ApiError ? error.status : undefined;
@@ -51,7 +42,8 @@ export function panel(load, render, { everyMs, follows = [] } = {}) {
       // While disconnected, the last data stays visible under the shell's banner.
       if (status !== 0 || !rendered) {
         rendered = "";
-        show(
+        replace(
+          element,
           errorMessage(
             error,
             button("Retry", () => update(true), "small"),
@@ -75,6 +67,15 @@ export function panel(load, render, { everyMs, follows = [] } = {}) {
   registry.set(element, { update, follows });
   update(true);
   return element;
+}
+
+/** Replaces an element's content, and keeps its focus and scroll positions. @param {HTMLElement} element @param {Child} content */
+export function replace(element, content) {
+  const focused = [...element.querySelectorAll(FOCUSABLE)].findIndex((each) => each === document.activeElement);
+  const scrolled = [...element.querySelectorAll(".scroll")].map((each) => ({ left: each.scrollLeft, top: each.scrollTop }));
+  fill(element, content);
+  element.querySelectorAll(".scroll").forEach((each, index) => each.scrollTo(scrolled[index]));
+  if (focused >= 0) /** @type {HTMLElement} */ (element.querySelectorAll(FOCUSABLE)[focused] ?? element).focus({ preventScroll: true });
 }
 
 /** Reloads every panel. */

@@ -1,9 +1,12 @@
 // Lossless conversion between bytes and visible text, and parsing of command lines.
 
 /** @typedef {string | {base64: string}} Datum A key or value in the HTTP API. */
+/** @typedef {{data: Datum, omitted_bytes: number}} Excerpt The start of a long one. */
 
 /** Control and formatting characters, which are invisible or reorder the text around them. */
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+
+const INDENT_MAX = 32;
 
 /** @type {Record<string, string>} */
 const ESCAPES = { n: "\n", r: "\r", t: "\t", "\\": "\\", '"': '"' };
@@ -70,11 +73,31 @@ export function parseExact(text) {
   return JSON.parse(text, revive);
 }
 
-/** Indents compact JSON without parsing it, which would round numbers and reorder members. @param {string} text */
+/** Whether it is a JSON object or array. @param {Datum} datum */
+export function isJson(datum) {
+  try {
+    return typeof datum === "string" && /^\s*[[{]/.test(datum) && Boolean(JSON.parse(datum));
+  } catch {
+    return false;
+  }
+}
+
+/** Lines of 16 bytes, each with its position and its printable characters. @param {Datum} datum */
+export function hexDump(datum, offset = 0) {
+  const bytes = bytesOf(datum);
+  return Array.from({ length: Math.ceil(bytes.length / 16) }, (_, index) => {
+    const line = bytes.subarray(index * 16, index * 16 + 16);
+    const text = String.fromCharCode(...line).replace(/[^ -~]/g, ".");
+    return `${(offset + index * 16).toString(16).padStart(8, "0")} ${hex(" ", line).padEnd(48)}  ${text}`;
+  }).join("\n");
+}
+
+/** Indents JSON without parsing it, which would round numbers and reorder members. @param {string} text */
 export function indentJson(text) {
   let level = 0;
-  const newline = () => `\n${"  ".repeat(level)}`;
-  return text.replace(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]/g, (token) => {
+  const newline = () => `\n${"  ".repeat(Math.min(level, INDENT_MAX))}`;
+  const compact = text.replace(/("(?:[^"\\]|\\.)*")|\s+/g, "$1");
+  return compact.replace(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]/g, (token) => {
     if (token.length > 1) return token;
     if (token === ":") return ": ";
     level += Number("[{".includes(token)) - Number("]}".includes(token));

@@ -8,7 +8,7 @@ import { here, navigate, param } from "./router.js";
 /** @import { Child } from "./dom.js" */
 /** @import { Params } from "./router.js" */
 
-const BLOCK_CHARS_MAX = 300_000;
+const BLOCK_CHARS_MAX = 320_000;
 
 /** The location from which each page of a list was reached. @type {Map<string, string | undefined>} */
 const previousCursors = new Map();
@@ -116,7 +116,10 @@ export function pager(name, next) {
 }
 
 /** A search box for the URL parameter `name`. It resets `cursor`. @param {string} name @param {string} label @param {Child[]} extras */
-export function search(name, label, ...extras) {
+export const search = (name, label, ...extras) => searchBox(name, label, "cursor", extras);
+
+/** Like `search`, for a list with another cursor. @param {string} name @param {string} label @param {string} cursor @param {Child} [extras] */
+export function searchBox(name, label, cursor, extras) {
   const input = h("input", {
     type: "search",
     "aria-label": label,
@@ -128,7 +131,7 @@ export function search(name, label, ...extras) {
   const form = h("form", { class: "toolbar" }, input, extras, h("button", {}, "Search"));
   form.onsubmit = (event) => {
     event.preventDefault();
-    navigate({ [name]: input.value || null, cursor: null });
+    navigate({ [name]: input.value || null, [cursor]: null });
   };
   return form;
 }

@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, dateTime, duration } from "../lib/format.js";
 import { prompt } from "../lib/forms.js";
 import { panel } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { badge, button, card, code, empty, errorMessage, facts, muted, table } from "../lib/widgets.js";
 import { groupsPanel } from "./cluster/groups.js";
 
@@ -98,7 +99,12 @@ function replicaSet([cluster, elections]) {
           "#Applied index": (member) => count(member.applied_index),
           "#Lag (entries)": (member) => (member.role === "leader" ? muted("–") : count(member.lag_entries)),
           Actions: (member) =>
-            member.role === "follower" && member.health === "alive" && button("Make leader", () => transfer(member), "small"),
+            member.role === "follower" &&
+            member.health === "alive" &&
+            guard(
+              button("Make leader", () => transfer(member), "small"),
+              "REPLICASET TRANSFER-LEADER",
+            ),
         },
         empty("This node has not joined yet"),
       ),

@@ -5,24 +5,11 @@ import { fill, h } from "../lib/dom.js";
 import { duration, time } from "../lib/format.js";
 import { dangerButton, dataFields, inform, prompt } from "../lib/forms.js";
 import { panel, refresh } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { navigate, param, scope, selector, url } from "../lib/router.js";
-import { bytesOf, display, escape, unescape } from "../lib/text.js";
-import {
-  badge,
-  block,
-  button,
-  card,
-  code,
-  empty,
-  errorMessage,
-  facts,
-  muted,
-  pager,
-  placeholder,
-  search,
-  split,
-  table,
-} from "../lib/widgets.js";
+import { bytesOf, escape, unescape } from "../lib/text.js";
+import { viewer } from "../lib/viewer.js";
+import { badge, button, card, code, empty, errorMessage, facts, muted, pager, placeholder, search, split, table } from "../lib/widgets.js";
 
 /** @import { Datum } from "../lib/text.js" */
 /**
@@ -79,7 +66,10 @@ function keys() {
       "Keys",
       content,
       button("Refresh", refresh, "small"),
-      button("New key", () => put(), "small primary"),
+      guard(
+        button("New key", () => put(), "small primary"),
+        "KV.PUT key value",
+      ),
     ),
     panel(loadKey, (key) => (key ? keyDetails(key) : placeholder("No key selected", "Select a key to see its history.")), {
       follows: ["key", "from"],
@@ -106,7 +96,7 @@ function keyDetails({ name, current, entries, next }) {
       Revision: (entry) => entry.mod_revision,
       Version: (entry) => entry.version || badge("deleted", "bad"),
       Value: (entry) => code(escape(entry.value)),
-      Actions: (entry) => button("View", () => inform(`Revision ${entry.mod_revision}`, block(display(entry.value))), "small"),
+      Actions: (entry) => button("View", () => inform(`Revision ${entry.mod_revision}`, viewer(entry.value)), "small"),
     },
     empty("No retained versions"),
   );
@@ -121,11 +111,17 @@ function keyDetails({ name, current, entries, next }) {
               "Changed at revision": current.mod_revision,
               Lease: leaseLink(current.lease),
             }),
-            block(display(current.value)),
+            viewer(current.value),
           ],
-          button("Edit", () => put(current), "small"),
-          dangerButton("Delete key", [code(name), " will be deleted. Its history remains until compaction."], () =>
-            send("DELETE", `/v1/kv/${segment(current.key)}`, { query: { ...scope(), if_revision: current.mod_revision } }),
+          guard(
+            button("Edit", () => put(current), "small"),
+            ["KV.PUT", current.key, ""],
+          ),
+          guard(
+            dangerButton("Delete key", [code(name), " will be deleted. Its history remains until compaction."], () =>
+              send("DELETE", `/v1/kv/${segment(current.key)}`, { query: { ...scope(), if_revision: current.mod_revision } }),
+            ),
+            ["KV.DEL", current.key],
           ),
         )
       : card(code(name), empty("This key does not exist now")),
@@ -241,10 +237,13 @@ function leases() {
     card(
       `Lease ${id}`,
       table(keys, { "Attached key": keyLink }, empty("No attached keys")),
-      dangerButton("Revoke", `The keys of lease ${id} will be deleted and its locks released.`, async () => {
-        await send("DELETE", `/v1/leases/${id}`, { query: scope() });
-        navigate({ lease: null });
-      }),
+      guard(
+        dangerButton("Revoke", `The keys of lease ${id} will be deleted and its locks released.`, async () => {
+          await send("DELETE", `/v1/leases/${id}`, { query: scope() });
+          navigate({ lease: null });
+        }),
+        "LEASE.REVOKE 1",
+      ),
     );
   const load = async (id = param("lease")) => id && get(`/v1/leases/${segment(id)}`, scope());
   return split(
@@ -270,8 +269,11 @@ function locks() {
         "#Fencing token": ({ claims }) => claims[0].token,
         "#Waiting": ({ claims }) => claims.length - 1,
         Actions: ({ name, claims: [{ lease }] }) =>
-          dangerButton("Release", [code(escape(name)), " passes to the next waiter, although its holder may still be working."], () =>
-            send("DELETE", `/v1/locks/${segment(name)}`, { query: { ...scope(), lease } }),
+          guard(
+            dangerButton("Release", [code(escape(name)), " passes to the next waiter, although its holder may still be working."], () =>
+              send("DELETE", `/v1/locks/${segment(name)}`, { query: { ...scope(), lease } }),
+            ),
+            ["LOCK.RELEASE", name, lease],
           ),
       },
       page.cursor ? empty("No locks so far", "Choose Next to scan more keys.") : empty("No locks are held"),

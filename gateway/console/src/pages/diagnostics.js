@@ -1,13 +1,16 @@
-// The slow log, hot and big keys, and client connections of this node.
+// The slow log, hot and big keys, client connections and a command profiler, for one node.
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, dateTime, duration, latency } from "../lib/format.js";
+import { bytes, count, dateTime, duration, latency, plural } from "../lib/format.js";
 import { dangerButton } from "../lib/forms.js";
+import { nodePicker, nodeScope } from "../lib/nodes.js";
 import { panel, refresh } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { param, url } from "../lib/router.js";
 import { escape } from "../lib/text.js";
-import { badge, button, card, code, empty, muted, pager, search, table } from "../lib/widgets.js";
+import { badge, button, card, code, empty, muted, pager, picker, search, table } from "../lib/widgets.js";
+import { profiler } from "./diagnostics/profiler.js";
 
 /** @import { Datum } from "../lib/text.js" */
 /** @typedef {{key: Datum, namespace: number}} Key */
@@ -30,10 +33,13 @@ export const page = {
   id: "diagnostics",
   title: "Diagnostics",
   icon: "M3 10a7 7 0 1 0 14 0 7 7 0 1 0-14 0M15 15l6 6",
+  controls: nodePicker,
+  shares: ["node"],
   tabs: [
     { id: "slowlog", title: "Slow log", render: slowLog },
     { id: "keys", title: "Hot and big keys", render: keys },
     { id: "clients", title: "Clients", render: clients },
+    { id: "profiler", title: "Profiler", render: profiler },
   ],
 };
 
@@ -54,8 +60,11 @@ function slowLog() {
     );
   return card(
     "Slow commands",
-    panel(() => get("/v1/slowlog"), list, { everyMs: 5000 }),
-    dangerButton("Clear", "All slow log entries will be deleted.", () => send("DELETE", "/v1/slowlog")),
+    panel(() => get("/v1/slowlog", nodeScope()), list, { everyMs: 5000 }),
+    guard(
+      dangerButton("Clear", "All slow log entries will be deleted.", () => send("DELETE", "/v1/slowlog", { query: nodeScope() })),
+      "SLOWLOG RESET",
+    ),
   );
 }
 
@@ -84,35 +93,47 @@ function keys() {
     { class: "columns" },
     card(
       "Hot keys",
-      panel(() => get("/v1/hotkeys", { limit: 25 }), hot, { everyMs: 3000 }),
+      panel(() => get("/v1/hotkeys", { ...nodeScope(), limit: 25 }), hot, { everyMs: 3000 }),
     ),
     card(
       "Big keys",
-      panel(() => get("/v1/bigkeys", { limit: 25 }), big, { everyMs: 3000 }),
+      panel(() => get("/v1/bigkeys", { ...nodeScope(), limit: 25 }), big, { everyMs: 3000 }),
     ),
   );
 }
 
 function clients() {
-  /** @param {(Record<"address" | "name" | "user" | "command" | "library", string> & Record<"id" | "age_s" | "idle_s" | "memory", number>)[]} all */
+  /** @param {(Record<"address" | "name" | "user" | "command" | "library", string> & Record<"id" | "age_s" | "idle_s" | "memory", number> & {is_internal: boolean})[]} all */
   function list(all) {
-    const matches = all.filter(({ address, name, user }) => `${address} ${name} ${user}`.includes(param("filter") ?? ""));
+    const shown = all.filter(({ is_internal }) => !is_internal || param("internal"));
+    const matches = shown.filter(({ address, name, user }) => `${address} ${name} ${user}`.includes(param("filter") ?? ""));
     const start = Number(param("cursor") ?? 0);
     return [
       table(
         matches.slice(start, start + PAGE_ROWS),
         {
-          Address: (client) => (client.address === "?:0" ? muted("Unix socket") : code(client.address)),
-          Name: (client) => [client.name || muted("–"), " ", muted(client.library)],
+          Address: (client) => (client.address === "?:0" ? muted("–") : code(client.address)),
+          Name: (client) => [client.is_internal ? badge("internal") : client.name || muted("–"), " ", muted(client.library)],
           User: (client) => client.user,
           "Last command": (client) => code(client.command),
           "#Age": (client) => duration(client.age_s * 1000),
           "#Idle": (client) => duration(client.idle_s * 1000),
           "#Memory": (client) => bytes(client.memory),
-          Actions: ({ id, address }) => dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => disconnect(id)),
+          Actions: ({ id, address, is_internal }) =>
+            !is_internal &&
+            guard(
+              dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => disconnect(id)),
+              "CLIENT KILL ID 1",
+            ),
         },
         empty("No matching clients"),
       ),
+      shown.length < all.length &&
+        h(
+          "p",
+          { class: "note" },
+          `Not shown: ${plural(all.length - shown.length, "internal connection")} of the console, the other APIs and SQL.`,
+        ),
       all.length === CLIENTS_MAX && h("p", { class: "note" }, `Only the oldest ${count(CLIENTS_MAX)} connections are listed.`),
       pager("cursor", start + PAGE_ROWS < matches.length ? start + PAGE_ROWS : null),
     ];
@@ -120,8 +141,15 @@ function clients() {
   return card(
     "Connections",
     [
-      search("filter", "Address, name or user"),
-      panel(() => get("/v1/clients", { limit: CLIENTS_MAX }), list, { follows: ["filter", "cursor"] }),
+      search(
+        "filter",
+        "Address, name or user",
+        picker("internal", "Internal connections", [
+          ["", "Hide internal"],
+          ["shown", "Show internal"],
+        ]),
+      ),
+      panel(() => get("/v1/clients", { ...nodeScope(), limit: CLIENTS_MAX }), list, { follows: ["filter", "internal", "cursor"] }),
     ],
     button("Refresh", refresh, "small"),
   );
@@ -129,9 +157,7 @@ function clients() {
 
 /** @param {number} id */
 function disconnect(id) {
-  return send("DELETE", `/v1/clients/${id}`).catch((error) => {
-    throw error.status === 404
-      ? new Error("This connection is already closed, or it belongs to the HTTP gateway and cannot be closed.")
-      : error;
+  return send("DELETE", `/v1/clients/${id}`, { query: nodeScope() }).catch((error) => {
+    throw error.status === 404 ? new Error("This connection is already closed.") : error;
   });
 }

@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, dateTime } from "../lib/format.js";
 import { dangerButton, prompt } from "../lib/forms.js";
 import { panel } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { navigate, param, scope, selector, url } from "../lib/router.js";
 import { display, escape } from "../lib/text.js";
 import { badge, block, button, card, code, empty, facts, muted, pager, picker, placeholder, search, split, table } from "../lib/widgets.js";
@@ -32,15 +33,24 @@ const capitalize = (word) => word[0].toUpperCase() + word.slice(1);
 
 function render() {
   const queue = param("queue");
-  const actions = [button("New schedule", addSchedule, "small"), button("New job", addJob, "small primary")];
+  const actions = [
+    guard(
+      button("New schedule", addSchedule, "small"),
+      queue ? ["JOB.SCHEDULE", queue, "name", "cron", ""] : "JOB.SCHEDULE queue name cron payload",
+    ),
+    guard(button("New job", addJob, "small primary"), queue ? ["JOB.ADD", queue, ""] : "JOB.ADD queue payload"),
+  ];
   if (!queue) {
     const list = panel(() => get("/v1/queues", scope()), queueList, { everyMs, follows: ["cursor"] });
     return card("Queues", [search("queue", "Queue name"), list], actions);
   }
-  const drop = dangerButton("Delete queue", ["Delete ", code(escape(queue)), " with all its jobs and schedules?"], async () => {
-    await call("DELETE", "", { queue });
-    location.assign(url("/jobs"));
-  });
+  const drop = guard(
+    dangerButton("Delete queue", ["Delete ", code(escape(queue)), " with all its jobs and schedules?"], async () => {
+      await call("DELETE", "", { queue });
+      location.assign(url("/jobs"));
+    }),
+    ["JOB.DROP", queue],
+  );
   const stats = panel(() => call("GET"), queueFacts, { everyMs });
   const loadSchedules = () => call("GET", "/schedules", { query: { cursor: param("schedules"), limit: PAGE_SIZE } });
   return [
@@ -94,7 +104,10 @@ function jobsCard(queue) {
     "Jobs",
     [search("job", "Job ID"), panel(load, jobList, { everyMs, follows: ["state", "cursor"] })],
     picker("state", "State", states),
-    button("Purge", () => purge(queue, selectedState()), "small danger"),
+    guard(
+      button("Purge", () => purge(queue, selectedState()), "small danger"),
+      ["JOB.PURGE", queue, "dead"],
+    ),
   );
 }
 
@@ -158,9 +171,13 @@ function jobDetails(queue, job) {
       }),
       texts.map(([title, text]) => text !== null && [h("div", { class: "card-head" }, muted(title)), block(display(text))]),
     ],
-    ["delayed", "dead", "cancelled"].includes(state) && button("Run now", retry, "small"),
-    ["delayed", "ready", "active"].includes(state) && dangerButton("Cancel job", `Cancel job ${id}?`, post("cancel")),
-    dangerButton("Delete job", `Delete job ${id}?`, () => call("DELETE", `/jobs/${id}`, { queue }).then(() => navigate({ job: null }))),
+    ["delayed", "dead", "cancelled"].includes(state) && guard(button("Run now", retry, "small"), ["JOB.RETRY", queue, "1"]),
+    ["delayed", "ready", "active"].includes(state) &&
+      guard(dangerButton("Cancel job", `Cancel job ${id}?`, post("cancel")), ["JOB.CANCEL", queue, "1"]),
+    guard(
+      dangerButton("Delete job", `Delete job ${id}?`, () => call("DELETE", `/jobs/${id}`, { queue }).then(() => navigate({ job: null }))),
+      ["JOB.DEL", queue, "1"],
+    ),
   );
 }
 
@@ -177,8 +194,11 @@ function scheduleList(queue, { schedules, cursor }) {
         "Missed runs": ({ missed }) => missed,
         "Next run": ({ next_run_at }) => dateTime(next_run_at),
         Actions: ({ name }) =>
-          dangerButton("Delete", ["Delete the schedule ", code(escape(name)), "?"], () =>
-            call("DELETE", `/schedules/${segment(name)}`, { queue }),
+          guard(
+            dangerButton("Delete", ["Delete the schedule ", code(escape(name)), "?"], () =>
+              call("DELETE", `/schedules/${segment(name)}`, { queue }),
+            ),
+            ["JOB.UNSCHEDULE", queue, "name"],
           ),
       },
       empty("No schedules"),

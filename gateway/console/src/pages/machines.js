@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { count, dateTime, duration } from "../lib/format.js";
 import { inform } from "../lib/forms.js";
 import { panel } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { navigate, param, selector, url } from "../lib/router.js";
 import { escape } from "../lib/text.js";
 import { badge, button, card, code, empty, muted, pager, picker, search, split, table } from "../lib/widgets.js";
@@ -31,7 +32,10 @@ function render() {
     return card(
       "Definitions",
       list,
-      button("New machine", () => navigate({ edit: 1, cursor: null }), "small primary"),
+      guard(
+        button("New machine", () => navigate({ edit: 1, cursor: null }), "small primary"),
+        "SM.DEFINE machine 1 {}",
+      ),
     );
   }
   return [
@@ -68,14 +72,20 @@ function machineDetails(current) {
       [code(escape(machine)), " ", badge(`v${version}`)],
       graph(definition, async () => (await read(`/v1/machines/${segment(machine)}/counts`)).states),
       button("Transitions", () => inform("Transitions", transitions(definition)), "small"),
-      button("Edit definition", () => navigate({ edit: 1 }), "small"),
+      guard(
+        button("Edit definition", () => navigate({ edit: 1 }), "small"),
+        ["SM.DEFINE", machine, "1", "{}"],
+      ),
     ),
     split(
       card(
         "Instances",
         instances,
         states,
-        button("New instance", () => createInstance(current), "small primary"),
+        guard(
+          button("New instance", () => createInstance(current), "small primary"),
+          "SM.CREATE machine ID id",
+        ),
       ),
       instancePanel(),
     ),

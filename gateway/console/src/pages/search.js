@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, percent, plural } from "../lib/format.js";
 import { dangerButton, prompt } from "../lib/forms.js";
 import { panel } from "../lib/panel.js";
+import { guard } from "../lib/permissions.js";
 import { navigate, param, scope, selector, url } from "../lib/router.js";
 import { escape, splitArgs, unescape } from "../lib/text.js";
 import { badge, button, card, code, empty, facts, muted, pager, picker, placeholder, search, split, table } from "../lib/widgets.js";
@@ -32,7 +33,7 @@ export const page = {
 function browser() {
   const list = panel(() => get("/v1/indexes", scope()), indexList, { everyMs: 5000 });
   return split(
-    card("Indexes", list, button("New index", createIndex, "small primary")),
+    card("Indexes", list, guard(button("New index", createIndex, "small primary"), "FT.CREATE name SCHEMA field TAG")),
     panel(loadSelected, details, { follows: ["index"] }),
   );
 }
@@ -60,10 +61,13 @@ function details(selected) {
     Type: ({ type }) => badge(type),
     Example: (field) => (EXAMPLES[field.type] ? code(`@${field.name}${EXAMPLES[field.type]}`) : muted("Query it through the API")),
   });
-  const drop = dangerButton("Drop index", ["Drop ", code(escape(name)), "? Its documents are kept."], async () => {
-    await scopedCommand("FT.DROPINDEX", name);
-    navigate({ ...NEW_QUERY, index: null });
-  });
+  const drop = guard(
+    dangerButton("Drop index", ["Drop ", code(escape(name)), "? Its documents are kept."], async () => {
+      await scopedCommand("FT.DROPINDEX", name);
+      navigate({ ...NEW_QUERY, index: null });
+    }),
+    ["FT.DROPINDEX", name],
+  );
   const columns = fields.filter(({ type }) => type !== "VECTOR").map((field) => field.name);
   return [card(escape(name), [status, schema], drop), queryCard(path, columns)];
 }

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
 import { startServer } from "../harness.js";
-import { act, audit, click, demo, dialog, enter, follow, open, page, row, see, submit } from "../session.js";
+import { act, audit, click, demo, dialog, enter, follow, open, page, row, see } from "../session.js";
 
 test("administration", async () => {
   await open("/admin?filter=maxmemory");
@@ -30,10 +30,52 @@ test("administration", async () => {
   await enter("Password or token", token);
   await see("Permission denied");
   await open("/data?key=product:1001&prefix=product");
-  await click("Delete key");
-  await submit({}, /Permission denied/);
+  await see("Keyboard");
   await demo.call("ACL", "DELTOKEN", "reader", "laptop");
-  await submit({}, /Password or token/);
+  await click("Refresh");
+  await see("Password or token");
+  await page.reload();
+});
+
+test("actions that the user may not perform are disabled", async () => {
+  /** @param {string} name @param {string} state */
+  const expect = (name, state) => page.getByRole("button", { name, exact: true }).and(page.locator(state)).first().waitFor();
+  await demo.call("ACL", "SETUSER", "viewer", "on", ">secret", "role=read-only");
+  await open("/data/commands");
+  await click("Sign in");
+  await page.getByLabel("Username").fill("viewer");
+  await enter("Password or token", "secret");
+  await see("Sign out");
+  await demo.call("ACL", "LOG", "RESET");
+  for (const [path, names] of Object.entries({
+    "/data?key=events:orders": ["New group", "Add", "Remove"],
+    "/data/pubsub": ["Publish"],
+    "/search?index=products": ["New index", "Drop index"],
+    "/coordination?key=/config/mode": ["New key", "Edit", "Delete key"],
+    "/coordination/leases?lease=2": ["Revoke"],
+    "/coordination/locks": ["Release"],
+    "/machines?machine=order&instance=order-1": ["Edit definition", "New instance", "Delete instance"],
+    "/jobs?queue=mail&job=10": ["New job", "New schedule", "Delete queue", "Purge", "Cancel job", "Delete job"],
+    "/diagnostics/profiler": ["Start"],
+    "/sql/statements": ["Reset"],
+    "/data?prefix=product&key=product:1001": ["New key", "Delete matches", "Add", "Edit", "Remove", "Set TTL", "Delete key"],
+  })) {
+    await open(path);
+    for (const name of names) await expect(name, ":disabled[title]");
+  }
+  await audit("read-only");
+  const denied = JSON.stringify(await demo.call("ACL", "LOG"));
+  assert.doesNotMatch(denied, /dryrun|"del"/, "the checks are not logged as denials");
+
+  await demo.call("ACL", "SETUSER", "viewer", "(~product:1002 +@write +@read +eval)");
+  await page.reload();
+  await expect("Edit", ":disabled");
+  await follow("product:1002");
+  await page.getByRole("heading", { name: "product:1002" }).waitFor();
+  await act("Edit", { Value: "8" }, row("stock"));
+  assert.equal(await demo.call("HGET", "product:1002", "stock"), "8");
+  await expect("New key", ":enabled");
+  await click("Sign out");
   await page.reload();
 });
 

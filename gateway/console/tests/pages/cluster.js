@@ -1,6 +1,7 @@
+import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startServer } from "../harness.js";
-import { act, audit, open, page, row, see } from "../session.js";
+import { act, audit, click, follow, open, page, row, see } from "../session.js";
 
 test("cluster, backups and regions", async (context) => {
   await open("/cluster");
@@ -15,6 +16,7 @@ test("cluster, backups and regions", async (context) => {
   await row("Transfer").getByText(target).waitFor();
   await audit("cluster");
   await open("/admin/backups", cluster);
+  await see("No backups yet");
   await act("Back up now");
   await act("Verify");
   await see("The backup is intact");
@@ -33,9 +35,53 @@ test("cluster, backups and regions", async (context) => {
   await audit("regions");
 });
 
+test("any node shows the whole replica set", async (context) => {
+  const cluster = await startServer("demo", "--nodes", "3", "--keys", "300");
+  context.after(cluster.stop);
+  /** @type {Record<"id" | "role" | "http_address" | "client_address", string>[]} */
+  const members = JSON.parse(await cluster.call("REPLICASET", "STATUS")).members;
+  const [own, other, leader] = members.sort((a, b) => a.role.localeCompare(b.role));
+  await open("/", { ...cluster, origin: `http://${own.http_address}` });
+  await see("Sum of 3 of 3 nodes");
+  await row("(this node)").getByText("follower").waitFor();
+  await row("leader")
+    .locator(".number")
+    .first()
+    .getByText(/^[1-9]\d/)
+    .waitFor();
+  await page.locator(".legend", { hasText: /^[1-9]\d.*commands\/s/ }).waitFor();
+  await audit("overview-cluster");
+  await follow(other.client_address);
+  await page.locator(".facts", { hasText: "follower" }).waitFor();
+  assert.equal(await page.getByLabel("Node", { exact: true }).inputValue(), other.id);
+  await audit("overview-node");
+
+  await open("/diagnostics/profiler", { ...cluster, origin: `http://${own.http_address}` });
+  await page.getByLabel("Node", { exact: true }).selectOption(leader.id);
+  await page.waitForURL(/node=/);
+  await click("Start");
+  await row("INCR").waitFor();
+  await follow("Clients");
+  await see("Disconnect");
+  await audit("clients-node");
+});
+
 test("the partition map", async (context) => {
   const cluster = await startServer("demo", "--groups", "2", "--keys", "300");
   context.after(cluster.stop);
+  await open("/data/tree?prefix=user", cluster);
+  await row("user:").getByText("100 keys").waitFor();
+  await act("Delete matches");
+  await see("Deleted 100 keys");
+  await open("/data?key=order:2041", cluster);
+  await act("Edit", { Value: "{}" });
+  await open("/sql/tables", cluster);
+  await see("public.orders");
+  await open("/", cluster);
+  await see("Sum of 2 of 2 nodes");
+  const [total, ...parts] = await page.locator(".facts div:has-text('Keys') dd, td:nth-child(6)").allInnerTexts();
+  assert.equal(Number(total), Number(parts[0]) + Number(parts[1]));
+  await audit("overview-groups");
   await open("/cluster", cluster);
   await page.getByRole("img", { name: "main owns 128 partitions, g1 owns 128 partitions" }).waitFor();
   await audit("partitions");

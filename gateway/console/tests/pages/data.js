@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { act, audit, click, demo, enter, follow, open, page, see, submit } from "../session.js";
+import { act, audit, click, demo, dialog, enter, follow, open, page, see, submit } from "../session.js";
 
 test("data: browsing, paging and links", async () => {
   await open("/data");
@@ -45,6 +45,46 @@ for (const [type, inputs, edited, read, expected] of /** @type {const} */ ([
     assert.equal(await demo.call(type === "stream" ? "XLEN" : "EXISTS", key), 0);
   });
 }
+
+test("data: a save fails if the key has changed or vanished", async () => {
+  const key = "race";
+  /** @type {[string, string, string, Record<string, string>][]} */
+  const cases = [
+    ["SET race 1", "SET race 2", "Edit", { Value: "3" }],
+    ["HSET race a 1", "HSET race a 2", "Edit", { Value: "3" }],
+    ["RPUSH race 1", "LPUSH race 2", "Edit", { Value: "3" }],
+    ["ZADD race 1 a", "ZADD race 2 a", "Edit", { Score: "3" }],
+    ["JSON.SET race $ [1]", "JSON.SET race $ [2]", "Edit", { Value: "[3]" }],
+    ["SETRANGE race 70000 1", "SETRANGE race 70000 2", "Replace", { Value: "3" }],
+    [`JSON.SET race $ ["${"x".repeat(70_000)}"]`, "JSON.ARRAPPEND race $ 2", "Replace", { Value: "[3]" }],
+    ["HSET race a 1", "", "Add", { Field: "b", Value: "3" }],
+    ["RPUSH race 1", "", "Add", { Value: "3" }],
+    ["SADD race 1", "", "Add", { Member: "3" }],
+    ["ZADD race 1 a", "", "Add", { Member: "b", Score: "3" }],
+    ["XADD race * a 1", "", "Add", { Field: "b", Value: "3" }],
+    ["SET race 1", "", "Set TTL", { Seconds: "60" }],
+    ["SET race 1", "", "Set TTL", { Seconds: "" }],
+  ];
+  for (const [create, change, action, values] of cases) {
+    await demo.call(...create.split(" "));
+    await open("/data/commands");
+    await open(`/data?prefix=${key}&key=${key}`);
+    await click(action);
+    await dialog.waitFor();
+    if (change) {
+      await demo.call(...change.split(" "));
+      await submit(values, /has changed since/);
+    }
+    await demo.call("DEL", key);
+    await submit(values, /no longer exists/);
+    assert.equal(await demo.call("EXISTS", key), 0, create);
+    await demo.call(...create.split(" "));
+    await demo.call("EXPIRE", key, "900");
+    await submit(values);
+    assert.equal((await demo.call("TTL", key)) > 0, values.Seconds !== "", create);
+    await demo.call("DEL", key);
+  }
+});
 
 test("data: markup, binary and large values stay text", async () => {
   const markup = "<b id=parsed>bold</b>";

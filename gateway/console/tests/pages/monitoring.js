@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { act, audit, demo, follow, open, page, row, see } from "../session.js";
+import { act, audit, click, demo, follow, open, page, row, see } from "../session.js";
 
 test("diagnostics", async () => {
   await open("/diagnostics");
@@ -16,6 +16,23 @@ test("diagnostics", async () => {
   await follow("Clients");
   await see("Disconnect");
   await audit("clients");
+  assert.equal(await page.locator("tbody tr").count(), 1, "only the demo's load is listed");
+  await page.getByLabel("Internal connections").selectOption("shown");
+  await row("internal").waitFor();
+});
+
+test("profiler", async () => {
+  await open("/diagnostics/profiler");
+  await click("Start");
+  await see("Live");
+  await demo.call("SET", "profiled", "<b>".repeat(300_000));
+  await row("INCR").waitFor();
+  await audit("profiler");
+  await page.getByLabel("Filter").fill("profiled");
+  await see('"SET" "profiled" "<b>');
+  await click("Stop");
+  await see("Stopped");
+  assert.equal(await page.locator("tbody time").count(), 1);
 });
 
 test("overview", async () => {
@@ -26,6 +43,10 @@ test("overview", async () => {
   const latest = await page.locator(".x span").last().innerText();
   await page.locator(".x span").last().filter({ hasNotText: latest }).waitFor();
   await audit("overview");
+  const day = page.waitForResponse(/timeseries.*hours=24/);
+  await page.getByLabel("Time range").selectOption("1440");
+  assert.ok((await day).ok());
+  await see("commands/s");
   await page.getByLabel("Theme").selectOption("dark");
   await page.reload();
   await see("Doctor");

@@ -67,7 +67,7 @@ test("search", async () => {
   await see("<b>Dune</b>");
   await audit("search");
   await enter("Query", "@author:{x}");
-  await see("unknown field 'author'");
+  await see(/Unknown field .* near author/);
   await act("Drop index");
   assert.deepEqual(await demo.call("FT._LIST"), ["products"]);
 });

@@ -5,6 +5,7 @@ import { h } from "../../lib/dom.js";
 import { bytes, dateTime, plural } from "../../lib/format.js";
 import { notify, prompt } from "../../lib/forms.js";
 import { panel, refresh } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { badge, button, card, code, empty, errorMessage, table } from "../../lib/widgets.js";
 
 /** @typedef {{id: string, is_full: boolean, until_ms: number, bytes: number, stored_bytes: number}} Backup */
@@ -33,7 +34,9 @@ async function load() {
   } catch (error) {
     if (error instanceof ApiError && error.code === "no_store") return null;
     // Listing also fails until the first backup creates the store, so that action must stay available.
-    if (error instanceof ApiError && error.code === "backup_failed") return { backups: [], listError: error.message };
+    if (error instanceof ApiError && error.code === "backup_failed") {
+      return { backups: [], listError: /^cannot open the store .*\(os error 2\)$/.test(error.message) ? undefined : error.message };
+    }
     throw error;
   }
 }
@@ -52,17 +55,21 @@ function list({ backups, is_under_way, failure, unreadable, listError }) {
           "Contains writes until": ({ until_ms }) => dateTime(until_ms),
           "#Size": (backup) => bytes(backup.bytes),
           "#Stored": (backup) => bytes(backup.stored_bytes),
-          Actions: ({ id }) => button("Verify", () => verify(id), "small"),
+          Actions: ({ id }) =>
+            guard(
+              button("Verify", () => verify(id), "small"),
+              "BGSAVE",
+            ),
         },
         listError
           ? empty("The store cannot be listed", listError, ". A new store is created by its first backup.")
-          : empty("No backups yet"),
+          : empty("No backups yet", "The first backup creates the store if it does not exist."),
       ),
       h("p", { class: "note" }, "Restoring is an offline operation; see ", code("corewheel restore --help"), "."),
     ],
     is_under_way && badge("In progress", "warn"),
     button("Refresh", refresh, "small"),
-    button("Back up now", create, "small primary"),
+    guard(button("Back up now", create, "small primary"), "BGSAVE"),
   );
 }
 

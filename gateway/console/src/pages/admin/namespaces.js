@@ -5,6 +5,7 @@ import { h } from "../../lib/dom.js";
 import { bytes, count, plural } from "../../lib/format.js";
 import { dangerButton, prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { url } from "../../lib/router.js";
 import { button, card, empty, muted, row, table } from "../../lib/widgets.js";
 
@@ -28,7 +29,10 @@ export function namespaces() {
   return card(
     "Usage and quotas",
     panel(() => get("/v1/namespaces"), list, { everyMs: 5000 }),
-    button("New namespace", () => edit(), "small primary"),
+    guard(
+      button("New namespace", () => edit(), "small primary"),
+      "NAMESPACE CREATE name",
+    ),
   );
 }
 
@@ -49,11 +53,17 @@ function list(all) {
       "#Rejected": (each) => count(each.refusals),
       Actions: (each) =>
         row(
-          button("Edit", () => edit(each), "small"),
-          dangerButton(
-            "Delete",
-            `Namespace ${each.name || each.namespace} and all its data (${plural(each.keys, "key")}) will be deleted permanently.`,
-            () => send("DELETE", `/v1/namespaces/${each.namespace}`),
+          guard(
+            button("Edit", () => edit(each), "small"),
+            ["NAMESPACE", "CONFIG", String(each.namespace), "max-keys", "0"],
+          ),
+          guard(
+            dangerButton(
+              "Delete",
+              `Namespace ${each.name || each.namespace} and all its data (${plural(each.keys, "key")}) will be deleted permanently.`,
+              () => send("DELETE", `/v1/namespaces/${each.namespace}`),
+            ),
+            ["NAMESPACE", "DROP", String(each.namespace)],
           ),
         ),
     },

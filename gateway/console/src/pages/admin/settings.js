@@ -4,6 +4,7 @@ import { get, send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { param } from "../../lib/router.js";
 import { badge, button, card, code, empty, muted, picker, search, table } from "../../lib/widgets.js";
 
@@ -33,7 +34,13 @@ function list(all) {
       Setting: ({ name, summary }) => [h("strong", {}, code(name)), h("p", { class: "muted summary" }, summary)],
       Value: ({ value }) => code(value),
       Source: ({ source }) => (source === "default" ? muted(source) : badge(source, source === "runtime" ? "warn" : "info")),
-      Actions: (setting) => (setting.is_mutable ? button("Edit", () => edit(setting), "small") : muted("Needs restart")),
+      Actions: (setting) =>
+        setting.is_mutable
+          ? guard(
+              button("Edit", () => edit(setting), "small"),
+              ["CONFIG", "SET", setting.name, ""],
+            )
+          : muted("Needs restart"),
     },
     empty("No matching settings"),
   );
@@ -47,6 +54,10 @@ function edit({ name, value, summary, accepts }) {
     fields: [{ name: "value", label: "Value", type, value, hint: `Takes ${accepts}.` }],
     action: "Apply",
     done: "Setting applied",
-    submit: (values) => send("PATCH", "/v1/config", { json: { [name]: values.value } }),
+    async submit(values) {
+      const current = (await get("/v1/settings")).find((/** @type {Setting} */ each) => each.name === name);
+      if (current.value !== value) throw new Error("The setting has changed since it was loaded. Reload the page and try again.");
+      await send("PATCH", "/v1/config", { json: { [name]: values.value } });
+    },
   });
 }

@@ -4,6 +4,7 @@ import { command, toObject } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { dangerButton, inform, prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { navigate, param, selector } from "../../lib/router.js";
 import { escape, splitArgs, unescape } from "../../lib/text.js";
 import { badge, block, button, card, code, empty, facts, placeholder, split, table } from "../../lib/widgets.js";
@@ -24,7 +25,7 @@ export function users() {
     card(
       "Users",
       panel(() => command("ACL", "USERS"), list),
-      button("New user", create, "small primary"),
+      guard(button("New user", create, "small primary"), "ACL SETUSER name"),
     ),
     panel(
       load,
@@ -48,12 +49,18 @@ function details(name, { flags, passwords, tokens = [], ...permissions }) {
     card(
       code(escape(name)),
       [summary, rules],
-      button("Edit", () => edit(name), "small"),
+      guard(
+        button("Edit", () => edit(name), "small"),
+        "ACL SETUSER name",
+      ),
       name !== "default" &&
-        dangerButton("Delete user", [code(escape(name)), " will be deleted and disconnected."], async () => {
-          await command("ACL", "DELUSER", name);
-          navigate({ user: null });
-        }),
+        guard(
+          dangerButton("Delete user", [code(escape(name)), " will be deleted and disconnected."], async () => {
+            await command("ACL", "DELUSER", name);
+            navigate({ user: null });
+          }),
+          "ACL DELUSER name",
+        ),
     ),
     card(
       "Tokens",
@@ -62,13 +69,19 @@ function details(name, { flags, passwords, tokens = [], ...permissions }) {
         {
           Name: (token) => code(escape(token)),
           Actions: (token) =>
-            dangerButton("Revoke", ["The token ", code(escape(token)), " will stop working."], () =>
-              command("ACL", "DELTOKEN", name, token),
+            guard(
+              dangerButton("Revoke", ["The token ", code(escape(token)), " will stop working."], () =>
+                command("ACL", "DELTOKEN", name, token),
+              ),
+              "ACL DELTOKEN name token",
             ),
         },
         empty("No tokens", "A token is a credential that can be revoked on its own."),
       ),
-      button("New token", () => createToken(name), "small"),
+      guard(
+        button("New token", () => createToken(name), "small"),
+        "ACL ADDTOKEN name token",
+      ),
     ),
   ];
 }
@@ -103,7 +116,10 @@ function edit(name) {
     fields: [RULES, { ...PASSWORD, label: "Add a password" }],
     action: "Apply",
     done: "User saved",
-    submit: (values) => setUser(name, values),
+    async submit(values) {
+      if (!(await command("ACL", "GETUSER", name))) throw new Error("This user no longer exists. Nothing was saved.");
+      await setUser(name, values);
+    },
   });
 }
 

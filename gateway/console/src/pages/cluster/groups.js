@@ -5,6 +5,7 @@ import { h } from "../../lib/dom.js";
 import { bytes, count, plural } from "../../lib/format.js";
 import { dangerButton, inform, prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { badge, button, card, code, errorMessage, muted, row, table } from "../../lib/widgets.js";
 
 /**
@@ -45,9 +46,17 @@ function groups(map) {
       "#Partitions": (group) => count(group.partitions),
       "#Keys": ({ keys }) => (keys === null ? muted("–") : count(keys)),
       "#Memory": ({ memory_bytes }) => (memory_bytes === null ? muted("–") : bytes(memory_bytes)),
-      Actions: ({ name }) => map.groups.length > 1 && button("Drain", () => plan("Drain", name), "small"),
+      Actions: ({ name }) =>
+        map.groups.length > 1 &&
+        guard(
+          button("Drain", () => plan("Drain", name), "small"),
+          "REPLICASET DRAIN group",
+        ),
     }),
-    button("Rebalance", () => plan("Rebalance"), "small"),
+    guard(
+      button("Rebalance", () => plan("Rebalance"), "small"),
+      "REPLICASET REBALANCE",
+    ),
   );
 }
 
@@ -75,7 +84,10 @@ function partitions(map) {
       row(
         h("progress", { value: moved, max: map.planned, "aria-label": "Partitions moved" }),
         `Moved ${moved} of ${map.planned}`,
-        dangerButton("Stop moving", "Partitions that have moved stay where they are.", () => send("POST", "/v1/cluster/cancel")),
+        guard(
+          dangerButton("Stop moving", "Partitions that have moved stay where they are.", () => send("POST", "/v1/cluster/cancel")),
+          "REPLICASET CANCEL",
+        ),
       ),
   );
 }

@@ -5,6 +5,7 @@ import { h } from "../../lib/dom.js";
 import { dateTime } from "../../lib/format.js";
 import { dangerButton, prompt } from "../../lib/forms.js";
 import { panel } from "../../lib/panel.js";
+import { guard } from "../../lib/permissions.js";
 import { navigate, param, scope } from "../../lib/router.js";
 import { escape, parseExact } from "../../lib/text.js";
 import { badge, block, button, card, code, empty, facts, muted, pager, placeholder, row } from "../../lib/widgets.js";
@@ -46,11 +47,18 @@ function details({ instance, timeline, definition }) {
     card(
       code(escape(id)),
       [summary, block(JSON.stringify(instance.ctx, null, 2))],
-      events.length > 0 && button("Apply event", () => applyEvent(instance, events), "small primary"),
-      dangerButton("Delete instance", [code(escape(id)), " will be deleted."], async () => {
-        await send("DELETE", `/v1/instances/${segment(id)}`, { query: scope() });
-        navigate({ instance: null, from: null });
-      }),
+      events.length > 0 &&
+        guard(
+          button("Apply event", () => applyEvent(instance, events), "small primary"),
+          ["SM.APPLY", id, "event"],
+        ),
+      guard(
+        dangerButton("Delete instance", [code(escape(id)), " will be deleted."], async () => {
+          await send("DELETE", `/v1/instances/${segment(id)}`, { query: scope() });
+          navigate({ instance: null, from: null });
+        }),
+        ["SM.DELETE", id],
+      ),
     ),
     card("Timeline", [
       timeline.records.length ? h("ol", { class: "timeline" }, timeline.records.map(step)) : empty("No retained history"),
