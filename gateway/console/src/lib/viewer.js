@@ -17,6 +17,7 @@ export function viewer(datum, offset = 0) {
   /** @param {string} name */
   function show(name) {
     buttons.forEach((each) => (each.ariaPressed = String(each.textContent === name)));
+    content.className = name === "Hex" ? "unwrapped" : "";
     fill(content, block(views[name]()));
   }
 

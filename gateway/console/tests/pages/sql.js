@@ -28,6 +28,7 @@ test("sql: the editor", async () => {
   await editor.fill("SELECT name, total FROM orders JOIN customers c ON c.id = customer_id WHERE orders.id = 5");
   await click("Explain");
   await see("orders_pkey");
+  assert.equal(await page.getByText("division by zero").count(), 0);
   await audit("plan");
 
   await editor.fill(`SELECT 1; DROP TABLE "<i>""notes"`);
@@ -65,6 +66,7 @@ test("sql: sessions and locks", async () => {
     while (!(await sql("SELECT 1 FROM pg_locks")).results[0].rows.length) await page.waitForTimeout(50);
     await click("Refresh");
     await row("RowExclusiveLock").getByText("orders").waitFor();
+    await audit("sessions");
     await act(action, {}, row("pg_sleep"));
     assert.match((await running).code, /^57/);
     await see("No locks");

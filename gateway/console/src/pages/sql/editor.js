@@ -26,7 +26,11 @@ export function editor() {
     fill(results, (await query()).map(result));
   }
 
-  const showPlan = () => show(() => explain(input.value)).catch((error) => fill(results, errorMessage(error)));
+  function showPlan() {
+    element.querySelector("[role=alert]")?.remove();
+    show(() => explain(input.value)).catch((error) => fill(results, errorMessage(error)));
+  }
+
   const element = form(
     {
       action: "Run",
