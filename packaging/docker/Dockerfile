@@ -9,7 +9,7 @@ RUN cargo build --release --locked --manifest-path sql/Cargo.toml \
     && cargo build --release --locked --manifest-path operator/Cargo.toml
 
 FROM debian:trixie-slim
-# S3 backups and trace export need CA certificates. The operator's backup job needs curl, and the chart's hook openssl.
+# Object stores and OTLP export need CA certificates. The operator's backup job needs curl, and the chart's hook openssl.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl openssl && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 999 corewheel && useradd --uid 999 --gid 999 --home-dir /data --no-create-home corewheel \
     && install --directory --owner 999 --group 999 --mode 750 /data

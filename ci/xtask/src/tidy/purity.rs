@@ -91,6 +91,7 @@ const UNSAFE_PLACES: &[&str] = &[
     "engine/src/memory/alloc",   // calls to mimalloc
     "loadgen/src/machine",       // the generator is its own program: threads pinned
     "loadgen/src/port/",         // … and sockets of its own
+    "plugins/samples/",          // a WebAssembly module's imports
     "scripts/src/lua",           // Lua's interface in C
     "scripts/src/vm",            // … with its memory,
     "scripts/src/memory",        // … addresses that it keeps
