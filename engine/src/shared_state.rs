@@ -39,6 +39,7 @@ use shards::MemoryLedger;
 use shards::system::Records;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use telemetry::custom::CustomMetrics;
 use telemetry::history::MetricsHistory;
 use telemetry::sql::SqlMetrics;
 
@@ -78,6 +79,7 @@ pub struct SharedState {
     /// The last hour of the main metrics.
     pub(crate) history: MetricsHistory,
     pub(crate) sql: SqlMetrics,
+    pub(crate) custom_metrics: CustomMetrics,
     /// Who holds how much of the resources that tenants share.
     pub(crate) shares: ServerShares,
     pub(crate) cursors: Cursors,
@@ -200,6 +202,7 @@ impl SharedState {
             outlook: CapacityForecast::default(),
             history: MetricsHistory::default(),
             sql: SqlMetrics::default(),
+            custom_metrics: CustomMetrics::default(),
             shares: ServerShares::default(),
             cursors: Cursors::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),

@@ -19,6 +19,10 @@ pub trait Host {
     /// Writes a script's message to the server log. `text` may contain any bytes.
     fn log(&mut self, level: Level, text: &[u8]);
 
+    /// Receives a custom metric of a WebAssembly library, when a call ends.
+    #[doc(hidden)]
+    fn report_metric(&mut self, _library: &str, _kind: plugins::MetricKind, _name: String, _value: f64) {}
+
     /// Seconds on a clock that advances while the script runs, for `os.clock`.
     fn clock_seconds(&mut self) -> f64;
 

@@ -1,4 +1,4 @@
-//! The per-worker runtime for Lua scripts and functions.
+//! The per-worker runtime for Lua scripts, and for functions in Lua and WebAssembly.
 //!
 //! It runs scripts written for Redis 7. Scripts are isolated from each other, can be suspended, and share a memory limit. The crate
 //! does no I/O, starts no threads, reads no clock and knows no commands: all access to the server goes through a [`Host`].
@@ -55,7 +55,7 @@
 //!
 //! `lua` wraps the C API and holds the safety argument for most `unsafe` code. `vm` owns a Lua state and its memory, and `coroutine`
 //! provides the stacks. `sandbox`, `redis` and the library modules define the script environment. `resp_to_lua` and `lua_to_resp`
-//! convert replies.
+//! convert replies. `wasm` runs WebAssembly libraries with the same host.
 
 mod bits;
 mod coroutine;
@@ -80,11 +80,14 @@ mod sandbox;
 mod script;
 mod shebang;
 mod vm;
+mod wasm;
 
 pub use coroutine::PULSE_INSTRUCTIONS;
 pub use digest::{Digest, digest_of};
 pub use host::{Answer, Host, Level, Pulse};
 pub use library::{Function, Library, Restore};
+#[doc(hidden)]
+pub use plugins::MetricKind;
 pub use run::{Run, Step};
 pub use runtime::{Call, Runtime};
 pub use script::Script;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::shebang::{self, Flags, Line};
+use crate::wasm::WasmFunction;
 
 /// A function that `FCALL` can run. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -18,8 +19,23 @@ pub(crate) struct FunctionBody {
     pub(crate) name: Box<[u8]>,
     description: Option<Box<[u8]>>,
     flags: Flags,
-    /// Its registry reference, or `None` once its library is deleted.
-    pub(crate) function: Cell<Option<i32>>,
+    pub(crate) code: Code,
+    /// Set when its library is deleted.
+    pub(crate) is_deleted: Cell<bool>,
+}
+
+/// What a function runs.
+#[derive(Debug)]
+pub(crate) enum Code {
+    /// A reference in the Lua registry.
+    Lua(i32),
+    Wasm(Rc<WasmFunction>),
+}
+
+impl Code {
+    pub(crate) fn lua_reference(&self) -> Option<i32> {
+        if let Code::Lua(reference) = self { Some(*reference) } else { None }
+    }
 }
 
 impl Function {
@@ -37,6 +53,12 @@ impl Function {
     pub fn flags(&self) -> Flags {
         self.0.flags
     }
+
+    /// Marks the function as deleted. Returns its registry reference, if it has one.
+    fn delete(&self) -> Option<i32> {
+        self.0.is_deleted.set(true);
+        self.0.code.lua_reference()
+    }
 }
 
 /// A library that has been loaded.
@@ -50,6 +72,12 @@ impl Library {
     /// The original source, including the shebang line.
     pub fn code(&self) -> &[u8] {
         &self.code
+    }
+
+    /// Whether the library with this source is in WebAssembly.
+    #[doc(hidden)]
+    pub fn is_wasm(code: &[u8]) -> bool {
+        code.get(..6).is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!wasm")) && code.get(6).is_some_and(u8::is_ascii_whitespace)
     }
 
     /// The library's functions, sorted by name.
@@ -74,7 +102,7 @@ pub(crate) struct Registered {
     pub(crate) name: Box<[u8]>,
     pub(crate) description: Option<Box<[u8]>>,
     pub(crate) flags: Flags,
-    pub(crate) function: i32,
+    pub(crate) code: Code,
 }
 
 /// All libraries of a worker.
@@ -121,7 +149,8 @@ impl Libraries {
                 name: registered.name,
                 description: registered.description,
                 flags: registered.flags,
-                function: Cell::new(Some(registered.function)),
+                code: registered.code,
+                is_deleted: Cell::new(false),
             }))
         });
         let mut functions: Vec<Function> = functions.collect();
@@ -139,7 +168,7 @@ impl Libraries {
         let library = self.by_name.remove(name)?;
         self.code_bytes -= library.code.len();
         library.functions.iter().for_each(|function| drop(self.functions.remove(&lowercase(function.name()))));
-        Some(library.functions.iter().filter_map(|function| function.0.function.take()).collect())
+        Some(library.functions.iter().filter_map(Function::delete).collect())
     }
 
     /// Checks that `others` can be merged without name conflicts.
@@ -171,7 +200,7 @@ impl Libraries {
 
     /// Invalidates all functions and returns their registry references.
     pub(crate) fn clear(self) -> Vec<i32> {
-        self.functions.values().filter_map(|function| function.0.function.take()).collect()
+        self.functions.values().filter_map(Function::delete).collect()
     }
 }
 
@@ -194,23 +223,34 @@ fn unquoted(word: &[u8]) -> &[u8] {
     }
 }
 
-/// Parses a library's shebang line. Returns the library name and the remaining source, starting at that line's newline.
-pub(crate) fn parse_header(code: &[u8]) -> Result<(&[u8], &[u8]), String> {
+/// A library's source, split at the end of its shebang line.
+pub(crate) struct Header<'a> {
+    pub(crate) name: &'a [u8],
+    /// The other options, which only a WebAssembly library may have.
+    pub(crate) options: Vec<&'a [u8]>,
+    /// The remaining source, starting at the line's newline.
+    pub(crate) body: &'a [u8],
+}
+
+pub(crate) fn parse_header(code: &[u8]) -> Result<Header<'_>, String> {
     let invalid = |_| "Invalid library metadata".to_string();
     let Line { words, bytes } = shebang::split(code).ok_or("Missing library metadata")?.map_err(invalid)?;
-    let mut name = None;
+    let (mut name, mut options, is_wasm) = (None, Vec::new(), Library::is_wasm(code));
     for word in &words[1..] {
-        if !word.get(..5).is_some_and(|front| front.eq_ignore_ascii_case(b"name=")) {
+        if word.get(..5).is_some_and(|front| front.eq_ignore_ascii_case(b"name=")) {
+            if name.replace(unquoted(&word[5..])).is_some() {
+                return Err("Invalid metadata value, name argument was given multiple times".to_string());
+            }
+        } else if is_wasm {
+            options.push(*word);
+        } else {
             return Err(format!("Invalid metadata value given: {}", String::from_utf8_lossy(word)));
-        }
-        if name.replace(unquoted(&word[5..])).is_some() {
-            return Err("Invalid metadata value, name argument was given multiple times".to_string());
         }
     }
     let name = name.ok_or("Library name was not given")?;
     check_name(name)?;
-    if !words[0].eq_ignore_ascii_case(b"#!lua") {
+    if !is_wasm && !words[0].eq_ignore_ascii_case(b"#!lua") {
         return Err(format!("Engine '{}' not found", String::from_utf8_lossy(&words[0][2..])));
     }
-    Ok((name, &code[bytes..]))
+    Ok(Header { name, options, body: &code[bytes..] })
 }

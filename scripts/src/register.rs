@@ -1,7 +1,7 @@
 //! `redis.register_function`, which a library calls while loading.
 
 use crate::coroutine::ScriptCoroutine;
-use crate::library::{Registered, check_name};
+use crate::library::{Code, Registered, check_name};
 use crate::lua::{Kind, Lua};
 use crate::redis::raise_error;
 use crate::shebang::Flags;
@@ -118,7 +118,7 @@ fn add(lua: Lua, coroutine: &ScriptCoroutine) -> i32 {
     let description = if lua.kind(3) == Kind::Nil { None } else { lua.bytes(3) };
     lua.push_copy(2);
     // Nothing raises after this, so the reference cannot leak.
-    let function = lua.add_ref();
-    coroutine.registered().push(Registered { name: name.into(), description: description.map(Box::from), flags, function });
+    let code = Code::Lua(lua.add_ref());
+    coroutine.registered().push(Registered { name: name.into(), description: description.map(Box::from), flags, code });
     0
 }

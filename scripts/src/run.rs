@@ -11,6 +11,7 @@ use crate::host::Host;
 use crate::library::{Function, Registered};
 use crate::script::Script;
 use crate::vm::Vm;
+use crate::wasm::WasmRun;
 
 /// The state of a script after it was started or resumed.
 #[derive(Debug)]
@@ -22,28 +23,53 @@ pub enum Step {
     Suspended(Run),
 }
 
+impl Step {
+    pub(crate) fn of_wasm(suspended: Option<WasmRun>) -> Step {
+        suspended.map_or(Step::Done, |run| Step::Suspended(Run(Suspended::Wasm(run))))
+    }
+}
+
 /// A suspended script. Dropping it kills the script.
-pub struct Run {
-    vm: Rc<Vm>,
-    /// `None` once the script has ended.
-    state: Option<(CoroutineOwner, RunGuard)>,
+pub struct Run(Suspended);
+
+enum Suspended {
+    Lua(LuaRun),
+    Wasm(WasmRun),
 }
 
 impl Run {
     /// Runs the script until it finishes or suspends again. See [`Runtime::run`](crate::Runtime::run).
-    pub fn resume(mut self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
-        match self.coroutine().resume(Some(host), reply) {
-            Pause::Suspended => Step::Suspended(self),
-            Pause::Done => {
-                self.finish();
-                Step::Done
-            }
+    pub fn resume(self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+        match self.0 {
+            Suspended::Lua(run) => run.resume(host, reply),
+            Suspended::Wasm(run) => Step::of_wasm(run.resume(host, reply)),
         }
     }
 
     /// Makes the script fail with the `SCRIPT KILL` error when it is resumed.
     pub fn kill(&mut self) {
-        self.coroutine().kill();
+        match &mut self.0 {
+            Suspended::Lua(run) => run.coroutine().kill(),
+            Suspended::Wasm(run) => run.is_killed = true,
+        }
+    }
+}
+
+struct LuaRun {
+    vm: Rc<Vm>,
+    /// `None` once the script has ended.
+    state: Option<(CoroutineOwner, RunGuard)>,
+}
+
+impl LuaRun {
+    fn resume(mut self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+        match self.coroutine().resume(Some(host), reply) {
+            Pause::Suspended => Step::Suspended(Run(Suspended::Lua(self))),
+            Pause::Done => {
+                self.finish();
+                Step::Done
+            }
+        }
     }
 
     fn coroutine(&self) -> &ScriptCoroutine {
@@ -58,7 +84,7 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for LuaRun {
     fn drop(&mut self) {
         if let Some((coroutine, _)) = &self.state {
             coroutine.kill();
@@ -111,7 +137,7 @@ pub(crate) fn start(vm: &Rc<Vm>, task: Task, guard: RunGuard, host: &mut dyn Hos
             vm.release_coroutine(coroutine);
             Step::Done
         }
-        Pause::Suspended => Step::Suspended(Run { vm: vm.clone(), state: Some((coroutine, guard)) }),
+        Pause::Suspended => Step::Suspended(Run(Suspended::Lua(LuaRun { vm: vm.clone(), state: Some((coroutine, guard)) }))),
     }
 }
 

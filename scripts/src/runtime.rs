@@ -7,12 +7,13 @@ use foldhash::fast::FixedState;
 use crate::coroutine::{self, Task, TaskKind};
 use crate::digest::{Digest, digest_of};
 use crate::host::Host;
-use crate::library::{self, Function, Libraries, Library, Registered, Restore};
+use crate::library::{self, Code, Function, Header, Libraries, Library, Registered, Restore};
 use crate::lua_to_resp;
 use crate::run::{self, RunGuard, Step};
 use crate::script::{Script, Scripts};
 use crate::shebang;
 use crate::vm::{Settings, Vm};
+use crate::wasm::{self, WasmMemory, WasmRun};
 
 /// The arguments of a script or function call.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +31,7 @@ pub struct Runtime {
     vm: Rc<Vm>,
     scripts: Scripts<FixedState>,
     libraries: Libraries,
+    wasm_memory: WasmMemory,
 }
 
 impl Runtime {
@@ -39,6 +41,7 @@ impl Runtime {
             vm: Vm::new(settings, seed),
             scripts: Scripts::new(settings.scripts_max, FixedState::with_seed(seed)),
             libraries: Libraries::default(),
+            wasm_memory: WasmMemory::new(settings.memory_bytes_max),
         }
     }
 
@@ -111,9 +114,13 @@ impl Runtime {
 
     /// Starts a function, as [`run`](Runtime::run) starts a script.
     pub fn call(&mut self, function: &Function, call: Call<'_>, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
-        let Some(number) = function.0.function.get() else {
-            reply.extend_from_slice(b"-ERR Function not found\r\n");
-            return Step::Done;
+        let number = match &function.0.code {
+            _ if function.0.is_deleted.get() => {
+                reply.extend_from_slice(b"-ERR Function not found\r\n");
+                return Step::Done;
+            }
+            Code::Wasm(function) => return Step::of_wasm(WasmRun::start(function, call, host, reply)),
+            Code::Lua(number) => *number,
         };
         let task = Task {
             function: number,
@@ -132,14 +139,15 @@ impl Runtime {
     }
 
     fn library_add(&mut self, code: &[u8], replace: bool, host: &mut dyn Host) -> Result<Vec<u8>, String> {
-        let (name, text) = library::parse_header(code)?;
+        let Header { name, options, body } = library::parse_header(code)?;
         if !replace && self.libraries.contains(name) {
             return Err(format!("Library '{}' already exists", String::from_utf8_lossy(name)));
         }
-        let registered = self.register(text, host)?;
+        let registered =
+            if Library::is_wasm(code) { wasm::register(name, &options, &body[1..], &self.wasm_memory) } else { self.register(body, host) }?;
         if let Some(name_conflict) = self.libraries.name_conflict(&registered, name) {
             let error = format!("Function {} already exists", String::from_utf8_lossy(name_conflict));
-            registered.iter().for_each(|registered| self.vm.unref(registered.function));
+            self.release_all(&registered);
             return Err(error);
         }
         self.library_delete(name);
@@ -202,15 +210,19 @@ impl Runtime {
         match error {
             None => Ok(registered),
             Some(error) => {
-                registered.iter().for_each(|registered| self.vm.unref(registered.function));
+                self.release_all(&registered);
                 Err(error)
             }
         }
     }
 
-    /// Bytes allocated by Lua.
+    fn release_all(&self, registered: &[Registered]) {
+        registered.iter().filter_map(|registered| registered.code.lua_reference()).for_each(|function| self.vm.unref(function));
+    }
+
+    /// Bytes allocated by Lua and by WebAssembly instances.
     pub fn memory_used_bytes(&self) -> usize {
-        self.vm.memory_used_bytes()
+        self.vm.memory_used_bytes() + self.wasm_memory.used_bytes()
     }
 
     /// Number of cached scripts.

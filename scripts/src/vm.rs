@@ -28,7 +28,7 @@ static VM_KEY: u8 = 0;
 /// Limits and server information for a Lua runtime.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Memory limit for all scripts in the VM together. A script that exceeds it fails with an error.
+    /// Memory limit for all Lua scripts together, and for all WebAssembly functions. A script that exceeds it fails with an error.
     pub memory_bytes_max: usize,
     /// Number of `EVAL` scripts to cache. The least recently used is evicted first.
     pub scripts_max: usize,

@@ -9,11 +9,12 @@ use scripts::Library;
 use shards::glob;
 use shards::rdb::encode_functions;
 use shards::wire::{Args, Reply};
+use std::collections::BTreeMap;
 
 /// `FUNCTION LOAD [REPLACE] code`, `FUNCTION DELETE library`, `FUNCTION FLUSH [ASYNC | SYNC]`,
 /// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`
 pub(super) fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    if let Err(why) = Change::of(request) {
+    if let Err(why) = Change::of(request).and_then(|change| change.check_level(ctx.shared().feature_level())) {
         return Reply::new(out, request.proto).error_bytes(&why);
     }
     ctx.scatter_to(
@@ -75,7 +76,7 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
     reply.bulk(b"library_name");
     reply.bulk(name);
     reply.bulk(b"engine");
-    reply.bulk(b"LUA");
+    reply.bulk(engine_of(library).as_bytes());
     reply.bulk(b"functions");
     reply.array(library.functions().len());
     for function in library.functions() {
@@ -123,14 +124,26 @@ fn write_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, responses: &[ShardRes
     }
     reply.bulk(b"engines");
     ctx.with_libraries(|libraries| {
-        reply.map(1);
-        reply.bulk(b"LUA");
-        reply.map(2);
-        reply.bulk(b"libraries_count");
-        reply.integer(libraries.len() as i64);
-        reply.bulk(b"functions_count");
-        reply.integer(libraries.iter().map(|(_, library)| library.functions().len()).sum::<usize>() as i64);
+        // Redis has only Lua, so another engine is listed only while it has a library.
+        let mut engines = BTreeMap::from([("LUA", (0, 0))]);
+        for (_, library) in libraries {
+            let counts = engines.entry(engine_of(library)).or_default();
+            *counts = (counts.0 + 1, counts.1 + library.functions().len() as i64);
+        }
+        reply.map(engines.len());
+        for (engine, (libraries, functions)) in engines {
+            reply.bulk(engine.as_bytes());
+            reply.map(2);
+            reply.bulk(b"libraries_count");
+            reply.integer(libraries);
+            reply.bulk(b"functions_count");
+            reply.integer(functions);
+        }
     });
+}
+
+fn engine_of(library: &Library) -> &'static str {
+    if Library::is_wasm(library.code()) { "WASM" } else { "LUA" }
 }
 
 /// `FUNCTION KILL`

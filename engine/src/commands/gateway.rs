@@ -281,7 +281,7 @@ pub(super) fn tls_settings<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     }
 }
 
-/// `GATEWAY METRICS [OPENMETRICS] [SHARE name used limited ...]`: all metrics, with those of the gateway's shared resources, in
+/// `GATEWAY METRICS [OPENMETRICS | OTLP] [SHARE name used limited ...]`: all metrics, with those of the gateway's shared resources, in
 /// Prometheus text format by default.
 /// `GATEWAY METRICS HISTORY after-ms`: a page of the metrics history, in JSON.
 pub(super) fn metrics_text<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -296,6 +296,7 @@ pub(super) fn metrics_text<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     let format = match options.len() {
         2 => Format::Prometheus,
         3 if request.args().get(2).eq_ignore_ascii_case(b"openmetrics") => Format::OpenMetrics,
+        3 if request.args().get(2) == b"OTLP" => Format::Otlp { started_ms: ctx.shared().started_wall.0, now_ms: ctx.now_ms() },
         4 if request.args().get(2).eq_ignore_ascii_case(b"history") => {
             let mut reply = Reply::new(out, request.proto);
             let Ok(after_ms) = String::from_utf8_lossy(request.args().get(3)).parse() else { return reply.error(errors::SYNTAX) };

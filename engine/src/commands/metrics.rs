@@ -42,6 +42,7 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
     }
     ctx.shared().region_reports.collect(ctx.shared().catalog.get().changes(), ctx.settings(), &mut out);
     ctx.shared().sql.collect(&mut out);
+    ctx.shared().custom_metrics.collect(&mut out);
     ctx.shared().shares.collect(gateway, &mut out);
     out.into_text(format)
 }

@@ -24,6 +24,7 @@ use shards::{Db, Slot};
 /// - `MAYDROP user` returns whether the user's ACL allows dropping a database.
 /// - `AUDIT user origin result database statement` adds to the audit log.
 /// - `METRICS value...` stores the process's counters.
+/// - `CUSTOM database (is-counter name value)...` records the metrics of its WebAssembly functions.
 pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
@@ -81,6 +82,14 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         }
         (b"METRICS", _) => {
             ctx.shared().sql.set(args.iter_from(3).map_while(|value| str::from_utf8(value).ok()?.parse().ok()));
+            reply.ok();
+        }
+        (b"CUSTOM", 4..) => {
+            let words: Vec<_> = args.iter_from(3).map(String::from_utf8_lossy).collect();
+            ctx.shared().custom_metrics.record(words[1..].chunks_exact(3).filter_map(|sample| {
+                let (library, name) = (format!("sql:{}", words[0]), sample[1].to_string());
+                Some(telemetry::custom::CustomSample { library, is_counter: sample[0] == "1", name, value: sample[2].parse().ok()? })
+            }));
             reply.ok();
         }
         _ => reply.error(errors::SYNTAX),

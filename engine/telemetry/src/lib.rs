@@ -4,6 +4,7 @@
 
 #![doc(hidden)]
 
+pub mod custom;
 pub mod history;
 pub mod hotkeys;
 pub mod latency;

@@ -17,12 +17,13 @@ use auth::audit::is_audited_command;
 use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{Kernel, Now, WallMs};
-use scripts::{Answer, Call, Host, Level, Pulse, Step};
+use scripts::{Answer, Call, Host, Level, MetricKind, Pulse, Step};
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
+use telemetry::custom::CustomSample;
 
 /// How long a script runs before yielding to the event loop.
 const SLICE_NS: u64 = 5_000_000;
@@ -179,6 +180,10 @@ impl<S: Server> Host for ScriptHost<'_, S> {
 
     fn log(&mut self, level: Level, text: &[u8]) {
         log(level, text);
+    }
+
+    fn report_metric(&mut self, library: &str, kind: MetricKind, name: String, value: f64) {
+        self.scope.metrics.push(CustomSample { library: library.to_owned(), is_counter: kind == MetricKind::Counter, name, value });
     }
 
     fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {

@@ -26,6 +26,7 @@ use netio::Kernel;
 use scripts::{Digest, Runtime};
 use shards::Db;
 use shards::share::Tenant;
+use telemetry::custom::CustomSample;
 
 /// The state that a running script borrows between its calls to [`Server`].
 pub(crate) struct Context<'a, K: Kernel> {
@@ -148,6 +149,8 @@ pub(crate) struct ScriptScope {
     pub(crate) reads: Option<ScriptReads>,
     /// Messages to publish when the transaction ends.
     pub(crate) publications: Vec<Publication>,
+    /// Custom metrics to record then, so that a rerun does not count twice.
+    pub(crate) metrics: Vec<CustomSample>,
     /// The reply to `TIME`, which is the same throughout the transaction.
     time_us: Option<u64>,
 }
