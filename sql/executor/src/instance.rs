@@ -14,6 +14,7 @@ use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, S
 use sql_types::{Datum, MemoryPool, Result};
 
 use crate::notifications::Listeners;
+use crate::routines::wasm::PendingMetrics;
 use crate::scope::SessionState;
 use crate::statistics::Samples;
 use crate::usage::{Advisor, Statements};
@@ -86,6 +87,7 @@ pub struct Instance {
     pub(crate) samples: Samples,
     pub(crate) statements: Mutex<Statements>,
     pub(crate) advisor: Mutex<Advisor>,
+    pub(crate) custom_metrics: PendingMetrics,
 }
 
 /// A database with at least one session in this process.
@@ -117,8 +119,29 @@ impl Instance {
     /// Also limits the memory of all sessions together.
     #[doc(hidden)]
     pub fn with_pool(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits, pool: Arc<MemoryPool>) -> Arc<Self> {
-        let (open, sessions, statements, advisor, samples) = Default::default();
-        Arc::new(Self { storage, engine, limits, pool, open, sessions, start_time: sql_types::now(), statements, advisor, samples })
+        let (open, sessions, statements, advisor, samples, custom_metrics) = Default::default();
+        Arc::new(Self {
+            storage,
+            engine,
+            limits,
+            pool,
+            open,
+            sessions,
+            start_time: sql_types::now(),
+            statements,
+            advisor,
+            samples,
+            custom_metrics,
+        })
+    }
+
+    /// Passes the metrics that WebAssembly functions have reported since the last call to the engine.
+    #[doc(hidden)]
+    pub async fn report_custom_metrics(&self) -> Result<()> {
+        for (database, metrics) in self.custom_metrics.take() {
+            self.storage.report_custom_metrics(&database, metrics).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {

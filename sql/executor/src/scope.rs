@@ -16,7 +16,7 @@ use crate::dml::{DeferredChecks, DeferredMark};
 use crate::instance::OpenDatabase;
 use crate::interrupt::Interrupt;
 use crate::notifications::Signal;
-use crate::routines::{Bindings, RoutineCache};
+use crate::routines::{Bindings, RoutineCache, wasm};
 use crate::session::Cursors;
 use crate::settings::{Settings, Values};
 use crate::{Canceller, Catalog, Context, Instance, Notice, Status, lock};
@@ -39,6 +39,7 @@ pub(crate) struct SessionState {
     pub(crate) events: Events,
     pub(crate) activity: Mutex<Activity>,
     pub(crate) routines: RoutineCache,
+    pub(crate) wasm_instances: wasm::Instances,
     pub(crate) temporary_schema: OnceLock<TemporarySchema>,
 }
 
@@ -189,7 +190,7 @@ impl Scope {
             idle: Some(Status::Idle),
             ..Activity::default()
         };
-        let (interrupt, (events, routines, temporary_schema)) = (canceller.start_statement(None), Default::default());
+        let (interrupt, (events, routines, wasm_instances, temporary_schema)) = (canceller.start_statement(None), Default::default());
         let session = Arc::new(SessionState {
             instance: instance.clone(),
             database,
@@ -201,6 +202,7 @@ impl Scope {
             events,
             activity: Mutex::new(activity),
             routines,
+            wasm_instances,
             temporary_schema,
         });
         Self { session, transaction, catalog, interrupt, memory, transaction_time: now, statement_time: now, depth: (0, 0), bindings: None }

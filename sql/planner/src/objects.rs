@@ -62,7 +62,11 @@ pub struct Routine {
     pub result: Type,
     pub returns_set: bool,
     pub language: Language,
+    /// The source, or a WebAssembly module in base64.
     pub body: String,
+    /// The function's name in its WebAssembly module.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub export: String,
     /// `i`, `s` or `v`, as in `pg_proc`.
     pub volatility: char,
     /// `s`, `r` or `u`, as in `pg_proc`. It has no effect.
@@ -97,6 +101,18 @@ pub enum Callee {
 pub enum Language {
     Sql,
     PlPgSql,
+    Wasm,
+}
+
+impl Language {
+    /// The name after `LANGUAGE`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Language::Sql => "sql",
+            Language::PlPgSql => "plpgsql",
+            Language::Wasm => "wasm",
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

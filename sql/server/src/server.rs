@@ -83,6 +83,7 @@ impl Server {
             values.extend([statements, statement_ns, errors, serialization_failures, deadlocks].map(|counter| counter.load(Relaxed)));
             values.extend(analytics.metrics());
             _ = self.storage.report_metrics(&values).await;
+            _ = self.instance.report_custom_metrics().await;
             _ = self.storage.check_feature_level().await;
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -4,6 +4,7 @@ use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply, malformed};
 use crate::{Config, Database, lock};
 use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
@@ -198,6 +199,14 @@ impl Storage {
     /// Publishes the process's metrics, in the order of the engine's `telemetry::sql`.
     pub async fn report_metrics(&self, values: &[u64]) -> Result<()> {
         self.call_node(values.iter().copied().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
+    }
+
+    /// Publishes custom metrics of a database's functions. A key is whether the metric is a counter, and its name.
+    #[doc(hidden)]
+    pub async fn report_custom_metrics(&self, database: &str, metrics: BTreeMap<(bool, String), f64>) -> Result<()> {
+        let add =
+            |args: Args, ((is_counter, name), value): ((bool, String), f64)| args.flag(is_counter).arg(name).arg(format!("{value:e}"));
+        self.call_node(metrics.into_iter().fold(Args::of(&["GATEWAY", "SQL", "CUSTOM", database]), add)).await.map(drop)
     }
 
     pub(crate) fn config(&self) -> &Config {

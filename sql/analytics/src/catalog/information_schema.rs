@@ -209,7 +209,7 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
         RoutineKind::Procedure => Some("PROCEDURE"),
         RoutineKind::Aggregate(_) => None,
     };
-    let (body, language) = if routine.language == Language::Sql { ("SQL", "SQL") } else { ("EXTERNAL", "PLPGSQL") };
+    let (body, language) = (if routine.language == Language::Sql { "SQL" } else { "EXTERNAL" }, routine.language.name().to_uppercase());
     let (database, schema) = (&*context.catalog().database().name, &*object.schema);
     Some(row![
         database,

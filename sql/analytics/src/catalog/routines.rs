@@ -13,6 +13,7 @@ pub(super) const PG_LANGUAGE: Oid = 2612;
 pub(super) const PLPGSQL: Oid = 13_600;
 const INTERNAL: Oid = 12;
 const SQL: Oid = 14;
+const WASM: Oid = 13_602;
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
@@ -21,7 +22,12 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "oid oid, lanname name, lanowner oid=10, lanispl bool, lanpltrusted bool, lanplcallfoid oid=0, laninline oid=0,
                   lanvalidator oid=0, lanacl _text=null",
         source: Source::Catalog(|_| {
-            vec![row![INTERNAL, "internal", false, false], row![SQL, "sql", false, true], row![PLPGSQL, "plpgsql", true, true]]
+            vec![
+                row![INTERNAL, "internal", false, false],
+                row![SQL, "sql", false, true],
+                row![PLPGSQL, "plpgsql", true, true],
+                row![WASM, "wasm", false, true],
+            ]
         }),
     },
     Declaration {
@@ -57,9 +63,16 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
     let (kind, language) = match (&routine.kind, routine.language) {
         (RoutineKind::Aggregate(_), _) => ("a", INTERNAL),
         (kind, language) => {
-            (if *kind == RoutineKind::Procedure { "p" } else { "f" }, if language == Language::Sql { SQL } else { PLPGSQL })
+            let language = match language {
+                Language::Sql => SQL,
+                Language::PlPgSql => PLPGSQL,
+                Language::Wasm => WASM,
+            };
+            (if *kind == RoutineKind::Procedure { "p" } else { "f" }, language)
         }
     };
+    // Like a C function in PostgreSQL, so that pg_dump writes both.
+    let (module, source) = if language == WASM { (Some(&*routine.body), &*routine.export) } else { (None, &*routine.body) };
     let parameters = || routine.parameters.iter();
     let variadic = parameters().find(|parameter| parameter.mode == Mode::Variadic).and_then(|parameter| parameter.ty.element());
     let has_modes = parameters().any(|parameter| parameter.mode != Mode::In);
@@ -76,7 +89,8 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
         proargmodes: has_modes.then(|| array(parameters().map(|parameter| mode(parameter).0))),
         proargnames: has_names.then(|| array(parameters().map(|parameter| &*parameter.name))),
         proconfig: optional_array(routine.settings.iter().map(|(name, value)| format!("{name}={value}"))),
-        proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)), prosrc: &*routine.body, proacl: privileges::routine_access_list(object),
+        proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)), prosrc: source, probin: module,
+        proacl: privileges::routine_access_list(object),
     ];
     // Every column that differs between built-in rows is replaced.
     builtin::derive(PG_PROC, builtin::rows(PG_PROC)[0][0].as_int().unwrap_or_default() as Oid, values)
@@ -123,7 +137,7 @@ pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) 
     let (name, arguments) = (qualified(&object.schema, &object.name), arguments(context, routine, true));
     let mut lines = vec![format!("CREATE OR REPLACE {kind} {name}({arguments})")];
     lines.extend(result(context, routine).map(|result| format!(" RETURNS {result}")));
-    lines.push(format!(" LANGUAGE {}", if routine.language == Language::Sql { "sql" } else { "plpgsql" }));
+    lines.push(format!(" LANGUAGE {}", routine.language.name()));
     let attributes = [
         (routine.volatility == 'i', " IMMUTABLE"),
         (routine.volatility == 's', " STABLE"),
@@ -139,6 +153,9 @@ pub(super) fn definition(context: &Context, object: &Object, routine: &Routine) 
         let items =
             if name == "search_path" { value.split(", ").map(|item| item.trim_matches('"')).collect() } else { vec![value.as_str()] };
         lines.push(format!(" SET {name} TO {}", items.into_iter().map(quote_literal).collect::<Vec<_>>().join(", ")));
+    }
+    if routine.language == Language::Wasm {
+        return format!("{}\nAS {}, {}\n", lines.join("\n"), quote_literal(&routine.body), quote_literal(&routine.export));
     }
     let mut tag = format!("${}", kind.to_lowercase());
     while routine.body.contains(&tag) {

@@ -16,7 +16,7 @@ use crate::{Property, routines, settings};
 const PARAMETERS_MAX: usize = 100;
 
 fn new_routine(kind: RoutineKind, parameters: Vec<Parameter>, result: Type) -> Routine {
-    let (body, settings) = Default::default();
+    let (body, export, settings) = Default::default();
     Routine {
         kind,
         parameters,
@@ -24,6 +24,7 @@ fn new_routine(kind: RoutineKind, parameters: Vec<Parameter>, result: Type) -> R
         returns_set: false,
         language: Language::Sql,
         body,
+        export,
         volatility: 'v',
         parallel: 'u',
         is_strict: false,
@@ -148,6 +149,12 @@ impl Editor {
         let given = |name| create.options.iter().any(|option| option.defname == name);
         ensure!(given("language"), INVALID_FUNCTION_DEFINITION, "no language specified");
         ensure!(given("as"), INVALID_FUNCTION_DEFINITION, "no function body specified");
+        if routine.language != Language::Wasm {
+            let language = routine.language.name();
+            ensure!(routine.export.is_empty(), INVALID_FUNCTION_DEFINITION, "only one AS item needed for language \"{language}\"");
+        } else if routine.export.is_empty() {
+            create.funcname.name().clone_into(&mut routine.export);
+        }
         let is_valid_trigger = routine.language == Language::PlPgSql && routine.parameters.is_empty();
         ensure!(
             result != Type::Trigger || is_valid_trigger,
@@ -156,6 +163,9 @@ impl Editor {
         );
         let oid = self.save_routine(&create.funcname, routine, create.replace).await?;
         match self.catalog().objects().get(oid) {
+            Some(object) if object.routine().is_some_and(|routine| routine.language == Language::Wasm) => {
+                routines::wasm::validate(&self.context, object)
+            }
             Some(object) if self.context.settings.get("check_function_bodies")? == "on" => routines::validate(&self.context, object),
             _ => Ok(()),
         }
@@ -236,10 +246,14 @@ impl Editor {
                     routine.language = match text(arg)?.to_lowercase().as_str() {
                         "sql" => Language::Sql,
                         "plpgsql" => Language::PlPgSql,
+                        "wasm" => Language::Wasm,
                         other => return Err(Error::unsupported(format!("the language {other}"))),
                     }
                 }
-                ("as", _) => routine.body = arg.items().iter().map(text).collect::<Result<_>>()?,
+                ("as", _) => {
+                    let mut items = arg.items().iter().map(text).collect::<Result<Vec<_>>>()?.into_iter();
+                    (routine.body, routine.export) = (items.next().unwrap_or_default(), items.next().unwrap_or_default());
+                }
                 ("security", Node::Boolean(flag)) => routine.is_security_definer = *flag,
                 ("set", Node::VariableSetStmt(set)) => {
                     let name = set.name.to_lowercase();

@@ -12,6 +12,7 @@ mod parser;
 mod program;
 mod runner;
 mod trigger;
+pub(crate) mod wasm;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -79,9 +80,11 @@ pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], contr
     if let RoutineKind::Aggregate(aggregate) = &routine.kind {
         return aggregate::finish(context, aggregate, function, element, args);
     }
-    let frame = Frame::of_call(context, object, routine, element, args)?;
     let result = if routine.result.has_domain() { routine.result } else { function.ret };
-    run(context, object, routine, frame, result, control)
+    if routine.language == Language::Wasm {
+        return wasm::call(context, object, routine, args, result);
+    }
+    run(context, object, routine, Frame::of_call(context, object, routine, element, args)?, result, control)
 }
 
 /// Runs a body under the routine's role and settings.
@@ -109,9 +112,10 @@ fn run(
     };
     let outcome = configure().and_then(|()| {
         let mut interpreter = Interpreter::new(scope, frame, can_write, control.filter(|_| !is_configured));
-        let outcome = match routine.language {
-            Language::Sql => interpreter.run_sql(&program, result, routine.returns_set),
-            Language::PlPgSql => interpreter.run(&program, result, routine.returns_set),
+        let outcome = if routine.language == Language::Sql {
+            interpreter.run_sql(&program, result, routine.returns_set)
+        } else {
+            interpreter.run(&program, result, routine.returns_set)
         };
         outcome.map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
     });

@@ -35,6 +35,7 @@ pub(super) fn parse(body: &str, language: Language, memory: &Memory) -> Result<P
             (Block { steps: (1..).zip(statements.into_iter().map(step)).collect(), ..Block::default() }, Some(false))
         }),
         Language::PlPgSql => Parser { input: Input::new(body), labels: Vec::new(), cursors: Vec::new(), depth: 0 }.program(),
+        Language::Wasm => bail!(INTERNAL_ERROR, "a WebAssembly function has no source"),
     };
     let (body, hides_columns) = parsed.map_err(|mut error| {
         error.position = None;
