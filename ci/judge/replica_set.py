@@ -63,7 +63,7 @@ def reserve_ports() -> int:
 
 
 class Node:
-    """One server. `command`, `host`, `cores`, `discovery` and `flags` may be changed while it is stopped."""
+    """One server. `command`, `host`, `peer_socket`, `cores`, `discovery` and `flags` may be changed while it is stopped."""
 
     def __init__(self, binary: str, directory: Path, cores: str, flags: Sequence[str], password: str | None) -> None:
         self.command = [binary]
@@ -72,6 +72,7 @@ class Node:
         self.port = reserve_ports()
         self.peer_port, self.http_port, self.grpc_port, self.spare_port = range(self.port + 1, self.port + 5)
         self.cluster_port = self.port + 8
+        self.peer_socket = ""
         self.discovery: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
         self.paused = False
@@ -82,7 +83,7 @@ class Node:
 
     @property
     def peer_address(self) -> str:
-        return f"{self.host}:{self.peer_port}"
+        return self.peer_socket or f"{self.host}:{self.peer_port}"
 
     @property
     def pid(self) -> int:

@@ -19,6 +19,9 @@ pub mod platform;
 mod raft;
 mod runtime;
 
+pub use api::address::parse_peers;
+#[doc(hidden)]
+pub use api::address::{check_address, socket_path};
 pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
 pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
 pub use api::config::{Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls, SECRET_BYTES_MIN, Timeouts};
@@ -28,6 +31,8 @@ pub use api::groups::{
 };
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
+#[doc(hidden)]
+pub use api::providers::{FoundPeers, PeerProvider};
 #[doc(hidden)]
 pub use api::region::{REGION_TAG, STALENESS_KEY, check_region};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
@@ -39,6 +44,9 @@ pub use groups::Network;
 #[doc(hidden)]
 pub use groups::region::{RegionReader, RegionWriter};
 pub use host::Host;
+#[doc(hidden)]
+pub use host::unix::listen_on_socket;
 pub use log::LOG_DIR;
-pub use node::discovery::parse_peers;
+#[doc(hidden)]
+pub use node::detector::Detector;
 pub use node::shard::Shard;

@@ -7,10 +7,11 @@ use config::settings::Settings;
 use netio::{Facts, Wake};
 use persistence::data_dir::DataDir;
 use persistence::recovery::RecoveryError;
-use replication::{Host, Shard};
+use replication::Shard;
 use shards::wal::{segment_of, snapshot_id, snapshot_name};
 use std::fmt::Display;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::thread::JoinHandle;
 
@@ -24,7 +25,7 @@ pub(super) fn refused(why: impl Display) -> ServerError {
 pub(super) struct MemberSetup {
     config: replication::Config,
     initial_snapshot: Option<u64>,
-    listener: TcpListener,
+    listener: OwnedFd,
     supervision: replication::Supervision,
 }
 
@@ -40,7 +41,11 @@ impl MemberSetup {
         if let Some(origin) = &settings.origin {
             return Err(refused(format!("a replica of {origin} cannot be a replica set member; run REPLICAOF NO ONE on it first")));
         }
-        let listener = TcpListener::bind(listen).map_err(|error| refused(format!("cannot listen for peers on {listen}: {error}")))?;
+        let listener = match replication::socket_path(&config.node.peer_address) {
+            Some(path) => replication::listen_on_socket(path).map_err(|error| format!("{}: {error}", path.display())),
+            None => TcpListener::bind(listen).map(OwnedFd::from).map_err(|error| format!("{listen}: {error}")),
+        };
+        let listener = listener.map_err(|error| refused(format!("cannot listen for peers on {error}")))?;
         let directory = DataDir::new(&config.dir);
         let newest_snapshot = || {
             let ids = names(&directory.snapshots())?.into_iter().filter_map(|name| snapshot_id(&name));
@@ -76,15 +81,14 @@ impl MemberSetup {
 /// A replication shard whose thread has not started.
 pub(super) struct IdleShard {
     shard: Shard,
-    listener: TcpListener,
+    listener: OwnedFd,
 }
 
 impl IdleShard {
     /// Runs the shard on the same kind of I/O backend as the cores.
     pub(super) fn spawn(self, facts: &Facts, wakers: Vec<impl Wake>) -> Result<ShardThread, ServerError> {
         let wake = Box::new(move |core: u16| wakers[usize::from(core)].wake());
-        let host = Host { listener: self.listener, io_uring: facts.backend == "io_uring", now_ns: netio::boottime_ns, wake };
-        self.shard.spawn(host).map_err(refused)
+        self.shard.spawn_on(self.listener, facts.backend == "io_uring", netio::boottime_ns, wake).map_err(refused)
     }
 }
 

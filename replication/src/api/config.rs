@@ -89,7 +89,7 @@ impl Config {
 /// What a node advertises. It is part of the replicated membership, and is updated when the node restarts with other values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NodeInfo {
-    /// `HOST:PORT` for peers.
+    /// `HOST:PORT` or `unix:PATH` for peers.
     pub peer_address: String,
     /// `HOST:PORT` for RESP clients.
     pub client_address: String,
@@ -111,7 +111,7 @@ impl NodeInfo {
         if tags + self.peer_address.len() + self.client_address.len() + self.http_address.len() > NODE_INFO_BYTES_MAX {
             return Err(format!("a node's addresses and tags are limited to {NODE_INFO_BYTES_MAX} bytes"));
         }
-        crate::node::discovery::check_address(&self.peer_address)
+        crate::check_address(&self.peer_address)
     }
 }
 
@@ -131,7 +131,7 @@ pub struct Discovery {
 /// A source of peer addresses. Files and DNS are read again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerSource {
-    /// One peer, as `HOST:PORT`.
+    /// One peer, as `HOST:PORT` or `unix:PATH`, or the URL of a list of peers.
     Address(String),
     /// A file in the format of [`parse_peers`](crate::parse_peers).
     File(PathBuf),

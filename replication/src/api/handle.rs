@@ -93,6 +93,7 @@ pub(crate) struct Shared {
     pub(crate) retain_files: AtomicBool,
     pub(crate) has_damaged_snapshot: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
+    pub(crate) providers: super::providers::Providers,
     pub(crate) vitals: super::supervision::Vitals,
 }
 

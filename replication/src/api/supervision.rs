@@ -1,7 +1,7 @@
 //! What the engine and the replication shard tell each other about the health of a node.
 
 use super::handle::{Input, lock};
-use crate::{AdminError, AdminReply, Handle, MemberId};
+use crate::{AdminError, AdminReply, Detector, Handle, MemberId};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,12 +17,14 @@ pub struct Supervision {
     pub stall: Duration,
     /// How far its clock may be from those of the voters.
     pub clock_skew: Duration,
+    /// How it judges the health of the other members in its status.
+    pub detector: Detector,
 }
 
 impl Supervision {
     /// Limits other than the defaults.
     pub fn new(stall: Duration, clock_skew: Duration) -> Supervision {
-        Supervision { stall, clock_skew }
+        Supervision { stall, clock_skew, detector: Detector::Timeout }
     }
 }
 

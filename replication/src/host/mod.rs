@@ -1,15 +1,17 @@
 //! The production [`Platform`]: glommio, or a current-thread tokio runtime where io_uring is refused.
 
 pub(crate) mod disk;
+pub(crate) mod unix;
 mod uring;
 
 use crate::platform::{Disk, Pending, Platform, Socket};
-use crate::{Error, Shard};
+use crate::{Error, Shard, socket_path};
 use disk::HostDisk;
 use ring::rand::SystemRandom;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockAddr, SockRef, TcpKeepalive};
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -37,8 +39,22 @@ impl Shard {
     /// Runs the shard on a new thread until [`Handle::stop`](crate::Handle::stop) or a fatal error.
     pub fn spawn(self, host: Host) -> Result<JoinHandle<Result<(), Error>>, Error> {
         let Host { listener, io_uring, now_ns, wake } = host;
+        self.spawn_on(listener.into(), io_uring, now_ns, wake)
+    }
+
+    /// Like [`Shard::spawn`], for a listener that may also be a Unix socket.
+    #[doc(hidden)]
+    pub fn spawn_on(
+        self,
+        listener: OwnedFd,
+        io_uring: bool,
+        now_ns: fn() -> u64,
+        wake: Box<dyn Fn(u16) + Send>,
+    ) -> Result<JoinHandle<Result<(), Error>>, Error> {
+        let listener = socket2::Socket::from(listener);
         let address = listener.local_addr().map_err(Error::runtime)?;
-        if !address.ip().to_canonical().is_loopback() && self.config.secret.is_none() && self.config.tls.is_none() {
+        let (is_unix, exposed) = (address.is_unix(), address.as_socket().filter(|own| !own.ip().to_canonical().is_loopback()));
+        if let Some(address) = exposed.filter(|_| self.config.secret.is_none() && self.config.tls.is_none()) {
             return Err(Error::Config(format!("{address} is not a loopback address, so peers need a shared secret or mutual TLS")));
         }
         listener.set_nonblocking(true).map_err(Error::runtime)?;
@@ -51,7 +67,8 @@ impl Shard {
             let main = async {
                 let listener = match executor {
                     Some(_) => uring::Listener::new(listener).map(Listener::Glommio),
-                    None => tokio::net::TcpListener::from_std(listener).map(Listener::Tokio),
+                    None if is_unix => tokio::net::UnixListener::from_std(listener.into()).map(Listener::TokioUnix),
+                    None => tokio::net::TcpListener::from_std(listener.into()).map(Listener::Tokio),
                 };
                 let disk = Rc::new(HostDisk { pool: Some(tokio.handle().clone()), direct: executor.is_some() });
                 let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
@@ -77,6 +94,7 @@ impl Shard {
 enum Listener {
     Glommio(uring::Listener),
     Tokio(tokio::net::TcpListener),
+    TokioUnix(tokio::net::UnixListener),
 }
 
 struct HostPlatform {
@@ -126,7 +144,7 @@ impl Platform for HostPlatform {
     fn resolve<'a>(&'a self, address: &'a str) -> Pending<'a, Vec<String>> {
         let address = address.to_owned();
         Box::pin(async move {
-            if address.parse::<SocketAddr>().is_ok() {
+            if address.parse::<SocketAddr>().is_ok() || socket_path(&address).is_some() {
                 return Ok(vec![address]);
             }
             let permit = self.lookups.clone().acquire_owned().await;
@@ -140,6 +158,11 @@ impl Platform for HostPlatform {
 
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, Box<dyn Socket>> {
         Box::pin(async move {
+            if let Some(path) = socket_path(address) {
+                // This completes or fails at once.
+                let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM.nonblocking(), None)?;
+                return socket.connect(&SockAddr::unix(path)?).and_then(|()| self.adopt(socket.into()));
+            }
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
             if self.is_glommio() {
                 return uring::connect(address).await;
@@ -151,14 +174,18 @@ impl Platform for HostPlatform {
     }
 
     fn accept(&self) -> Pending<'_, (Box<dyn Socket>, String)> {
-        match &self.listener {
-            Listener::Glommio(listener) => Box::pin(listener.accept()),
-            Listener::Tokio(listener) => Box::pin(async move {
-                let (socket, address) = listener.accept().await?;
-                configure(&SockRef::from(&socket))?;
-                Ok((Box::new(socket) as _, address.to_string()))
-            }),
-        }
+        Box::pin(async move {
+            let (socket, address): (Box<dyn Socket>, _) = match &self.listener {
+                Listener::Glommio(listener) => listener.accept().await?,
+                Listener::TokioUnix(listener) => (Box::new(listener.accept().await?.0), None),
+                Listener::Tokio(listener) => {
+                    let (socket, address) = listener.accept().await?;
+                    configure(&SockRef::from(&socket))?;
+                    (Box::new(socket), Some(address))
+                }
+            };
+            Ok((socket, address.map_or_else(|| "the Unix socket".to_owned(), |address| address.to_string())))
+        })
     }
 
     fn adopt(&self, socket: UnixStream) -> io::Result<Box<dyn Socket>> {

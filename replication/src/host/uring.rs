@@ -7,7 +7,7 @@ use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use socket2::{Domain, Type};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
-use std::net::{Shutdown, SocketAddr, TcpListener};
+use std::net::{Shutdown, SocketAddr};
 use std::path::Path;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -86,23 +86,25 @@ pub(super) fn sleep(duration: Duration) -> impl Future<Output = ()> {
     })
 }
 
-pub(super) struct Listener(PollableFd<TcpListener>);
+pub(super) struct Listener(PollableFd<socket2::Socket>);
 
 impl Listener {
-    pub(super) fn new(listener: TcpListener) -> io::Result<Listener> {
+    pub(super) fn new(listener: socket2::Socket) -> io::Result<Listener> {
         Ok(Listener(PollableFd::new(listener)?))
     }
 
-    pub(super) async fn accept(&self) -> io::Result<(Box<dyn Socket>, String)> {
+    /// A peer on a Unix socket has no address.
+    pub(super) async fn accept(&self) -> io::Result<(Box<dyn Socket>, Option<SocketAddr>)> {
         loop {
             self.0.readable().await?;
             match self.0.get_ref().accept() {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 accepted => {
                     let (socket, address) = accepted?;
-                    let socket = socket.into();
-                    super::configure(&socket)?;
-                    return Ok((adopt(socket)?, address.to_string()));
+                    if !address.is_unix() {
+                        super::configure(&socket)?;
+                    }
+                    return Ok((adopt(socket)?, address.as_socket()));
                 }
             }
         }

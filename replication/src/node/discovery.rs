@@ -13,44 +13,15 @@ use crate::peer::handshake::dial;
 use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
 use crate::peer::{PeerError, within};
 use crate::runtime::{now, race, random, random_bytes, sleep};
-use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, PeerSource};
+use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, check_address};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::rc::Rc;
 
-const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
 /// How many heartbeat intervals a node listens for former peers before it founds a replica set alone.
 const LISTEN_HEARTBEATS: u32 = 10;
-
-pub(crate) fn check_address(address: &str) -> Result<(), String> {
-    let is_host =
-        |host: &str| (1..=253).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    let is_valid = match address.parse::<SocketAddr>() {
-        Ok(parsed) if parsed.ip().is_unspecified() => return Err(format!("peers cannot connect to the wildcard address {address}")),
-        Ok(parsed) => parsed.port() != 0,
-        Err(_) => address.split_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port != 0)),
-    };
-    if is_valid { Ok(()) } else { Err(format!("invalid peer address {address:?}: expected HOST:PORT")) }
-}
-
-/// Parses `HOST:PORT` addresses that are separated by commas or white space. `#` starts a comment, and duplicates are dropped.
-pub fn parse_peers(text: &str) -> Result<Vec<String>, Error> {
-    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(|line| line.split_once('#').map_or(line, |(before, _)| before));
-    let mut peers: Vec<String> = Vec::new();
-    for address in lines.flat_map(|line| line.split(',')).flat_map(str::split_whitespace) {
-        check_address(address).map_err(Error::Config)?;
-        if !peers.iter().any(|peer| peer == address) {
-            peers.push(address.to_owned());
-        }
-        if peers.len() > MEMBERS_MAX {
-            return Err(Error::Config(format!("a replica set has at most {MEMBERS_MAX} members")));
-        }
-    }
-    Ok(peers)
-}
 
 pub(super) struct Joining {
     initial_snapshot: Option<String>,
@@ -153,27 +124,6 @@ impl Node {
         }
     }
 
-    /// Each address, with the name that its certificate must match.
-    async fn addresses(&self, source: &PeerSource) -> Result<Vec<(String, String)>, String> {
-        match source {
-            PeerSource::Address(address) => Ok(vec![(address.clone(), address.clone())]),
-            PeerSource::Dns(name) => {
-                let resolved = self.platform.resolve(name).await.map_err(|error| format!("{name}: {error}"))?;
-                Ok(resolved.into_iter().take(2 * MEMBERS_MAX).map(|address| (address, name.clone())).collect())
-            }
-            PeerSource::File(path) => {
-                let read = async { self.platform.disk().open(path).await?.0.read(0, PEERS_FILE_BYTES_MAX + 1).await };
-                let peers = match read.await {
-                    Ok(bytes) if bytes.len() > PEERS_FILE_BYTES_MAX => Err(format!("larger than {PEERS_FILE_BYTES_MAX} bytes")),
-                    Ok(bytes) => parse_peers(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string()),
-                    Err(error) => Err(error.to_string()),
-                };
-                let peers = peers.and_then(|peers| if peers.is_empty() { Err("it lists no peers".into()) } else { Ok(peers) });
-                Ok(peers.map_err(|error| format!("{}: {error}", path.display()))?.into_iter().map(|peer| (peer.clone(), peer)).collect())
-            }
-        }
-    }
-
     /// Identifies the node at `address`. If it is a member, asks it to add this node or update its entry.
     async fn contact(&self, address: &str, name: &str) -> Result<Welcome, PeerError> {
         let (mut connection, welcome) = dial(self, address, name, None, Purpose::Calls).await?;
@@ -206,8 +156,8 @@ impl Node {
     async fn probe(self: &Rc<Self>) -> Probe {
         let (mut probe, mut addresses) = (Probe::default(), BTreeMap::new());
         for source in &self.config.discovery.sources {
-            match self.addresses(source).await {
-                Ok(found) => addresses.extend(found),
+            match self.shared.providers.of(source).peers(&*self.platform).await {
+                Ok(found) => addresses.extend(found.into_iter().take(2 * MEMBERS_MAX)),
                 Err(problem) => probe.problems.push(problem),
             }
         }

@@ -2,10 +2,11 @@
 
 use super::Node;
 use super::clocks::PeerClock;
-use crate::peer::message::{Call, Condition, Progress, Reply};
+use super::detector::{Delays, Evidence, by_silence};
+use crate::peer::message::{Call, Condition, Progress, Reply, Silences};
 use crate::peer::{BroadcastQueue, Link, PeerError};
 use crate::runtime::{Instant, now, race, sleep, spawn};
-use crate::{Event, Health, MEMBERS_MAX, MemberId};
+use crate::{Detector, Event, Health, MEMBERS_MAX, MemberId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,6 +34,11 @@ struct Peer {
     link: Link,
     observed: RefCell<Observed>,
     broadcasts: BroadcastQueue,
+    delays: RefCell<Delays>,
+    /// When the oldest unanswered ping was sent.
+    awaited_since: Cell<Option<Instant>>,
+    /// How long each member had been silent towards this peer, and when it said so. Only the quorum detector asks.
+    testimony: RefCell<Option<(Instant, Silences)>>,
 }
 
 #[derive(Default)]
@@ -70,6 +76,9 @@ impl Peers {
                 link: Link::open(node, id, node.call_timeout()),
                 observed: RefCell::new(observed),
                 broadcasts: BroadcastQueue::default(),
+                delays: RefCell::default(),
+                awaited_since: Cell::new(None),
+                testimony: RefCell::default(),
             });
             let (node, monitored) = (node.clone(), peer.clone());
             spawn(async move {
@@ -99,6 +108,11 @@ impl Peer {
         while node.membership().nodes.contains_key(&id) {
             let (expected, round) = (std::mem::replace(&mut earlier_commit, node.log.state().last_boundary()), node.peers.rounds.get());
             self.ping(node, id).await;
+            if node.needs_testimony(id)
+                && let Ok(Reply::Silences(silences)) = self.link.call(Call::Silences).await
+            {
+                self.testimony.replace(Some((now(), silences)));
+            }
             let is_steady = {
                 let observed = &mut *self.observed.borrow_mut();
                 let is_current = observed.error.is_none() && observed.progress.can_lead && observed.progress.applied_index >= expected;
@@ -114,6 +128,7 @@ impl Peer {
 
     async fn ping(&self, node: &Node, id: MemberId) {
         let sent = now();
+        self.awaited_since.set(self.awaited_since.get().or(Some(sent)));
         let reply = match self.link.call(Call::Examine).await {
             Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
             reply => reply,
@@ -123,6 +138,8 @@ impl Peer {
             Ok(Reply::Examined { progress, you_were_removed, condition }) => (progress, Some(*condition), you_were_removed),
             other => return self.note_error(node, id, other.err().unwrap_or(PeerError::Unexpected)),
         };
+        self.awaited_since.set(None);
+        self.delays.borrow_mut().record(now() - sent);
         let observed = &mut *self.observed.borrow_mut();
         // The longer the round trip, the less it says about the clock.
         let is_precise = now() - sent <= node.supervision().clock_skew / 2;
@@ -190,12 +207,42 @@ impl Node {
         self.peers.removed.get() || self.was_removed(self.id)
     }
 
+    fn silence(&self, id: MemberId) -> Duration {
+        self.peers.observed(id).map_or(Duration::ZERO, |observed| now() - observed.answered)
+    }
+
+    pub(crate) fn silences(&self) -> Silences {
+        self.membership().nodes.keys().map(|&id| (id, self.silence(id).as_millis() as u64)).collect()
+    }
+
+    /// The health on which this node acts, whichever detector it has.
     pub(super) fn health(&self, id: MemberId) -> Health {
-        match self.peers.observed(id).map(|observed| now() - observed.answered) {
-            Some(silence) if silence >= self.config.timeouts.dead => Health::Dead,
-            Some(silence) if silence >= self.config.timeouts.suspect => Health::Suspect,
-            _ => Health::Alive,
-        }
+        by_silence(&self.config.timeouts, self.silence(id))
+    }
+
+    /// The health in this node's status.
+    pub(super) fn reported_health(&self, id: MemberId) -> Health {
+        let (detector, timeouts, peers) = (self.supervision().detector, &self.config.timeouts, self.peers.peers.borrow());
+        let Some(peer) = peers.get(&id) else { return Health::Alive };
+        let phi = peer.awaited_since.get().map_or(0.0, |since| peer.delays.borrow().phi(now() - since, timeouts.heartbeat));
+        let testimony = |voter: MemberId| {
+            if voter == self.id {
+                return Some(self.silence(id));
+            }
+            let testimony = peers.get(&voter)?.testimony.borrow();
+            let (_, silences) = testimony.as_ref().filter(|(given, _)| now() - *given < timeouts.suspect)?;
+            silences.iter().find(|(member, _)| *member == id).map(|(_, ms)| Duration::from_millis(*ms))
+        };
+        let membership = self.membership();
+        let witnesses =
+            membership.nodes.keys().copied().filter(|&other| other != id && membership.is_voter(other)).map(testimony).collect();
+        detector.judge(timeouts, Evidence { silence: self.silence(id), phi, witnesses })
+    }
+
+    /// Whether to ask `voter` about the others, because one of them may soon be suspect.
+    fn needs_testimony(&self, voter: MemberId) -> bool {
+        let is_late = |&id: &MemberId| id != voter && self.silence(id) >= self.config.timeouts.suspect / 2;
+        self.supervision().detector == Detector::Quorum && self.is_reachable(voter) && self.membership().nodes.keys().any(is_late)
     }
 
     /// Whether the member is alive and its last ping did not fail.

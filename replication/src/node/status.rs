@@ -34,7 +34,7 @@ impl Node {
             id,
             info: info.clone(),
             role: self.role_of(id),
-            health: self.health(id),
+            health: self.reported_health(id),
             silent_ms: observed.as_ref().map_or(0, |observed| (now() - observed.answered).as_millis() as u64),
             synced_index,
             applied_index: progress.applied_index,

@@ -152,7 +152,7 @@ impl Node {
     }
 
     fn find_problem(&self) -> Option<Problem> {
-        let (watches, Supervision { stall, clock_skew }) = (self.supervisor.watches.borrow(), self.supervision());
+        let (watches, Supervision { stall, clock_skew, .. }) = (self.supervisor.watches.borrow(), self.supervision());
         let is_serving = self.serving_term().is_some();
         // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores ignore the system clock.
         let has_wrong_clock = watches.wrong_clock.counter.is_some() && (!is_serving || watches.wrong_clock.stalled >= self.busy_limit());

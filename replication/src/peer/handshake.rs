@@ -13,7 +13,7 @@ use crate::log::record::display_cluster;
 use crate::node::Node;
 use crate::platform::Socket;
 use crate::runtime::{random, random_bytes};
-use crate::{Config, MemberId};
+use crate::{Config, MemberId, socket_path};
 use futures_util::future::select_ok;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -48,6 +48,7 @@ async fn secure(config: &Config, mut socket: Box<dyn Socket>, server: Option<&st
         (None, _) => socket,
         (Some(tls), Some(address)) => {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+            let host = socket_path(address).map_or(host, |_| "localhost");
             let name = ServerName::try_from(host.to_owned()).map_err(|error| PeerError::Tls(error.to_string()))?;
             Box::new(TlsConnector::from(tls.client()).connect(name, socket).await?)
         }

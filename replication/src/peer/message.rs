@@ -120,6 +120,7 @@ pub(crate) enum Call {
     },
     /// Asks for the commit index of a leader that holds its lease.
     ReadIndex,
+    Silences,
 }
 
 impl Call {
@@ -128,7 +129,7 @@ impl Call {
         match self {
             Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex => FeatureLevel::V4,
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => FeatureLevel::V4,
         }
     }
 
@@ -140,7 +141,7 @@ impl Call {
             Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex => true,
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => true,
         }
     }
 }
@@ -183,7 +184,11 @@ pub(crate) enum Reply {
     Admin(Result<AdminReply, AdminError>),
     Examined { progress: Progress, you_were_removed: bool, condition: Box<Condition> },
     ReadIndex(Option<u64>),
+    Silences(Silences),
 }
+
+/// The milliseconds since each member last answered the sender.
+pub(crate) type Silences = Vec<(MemberId, u64)>;
 
 const _: () = assert!(size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35, "older peers could not decode any call");
 

@@ -138,6 +138,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             condition: Box::new(node.condition()),
         },
         Call::ReadIndex => Reply::ReadIndex(node.read_index()),
+        Call::Silences => Reply::Silences(node.silences()),
         Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),
         Call::Digest { .. } => Reply::Done,
         Call::Broadcast(messages) => {

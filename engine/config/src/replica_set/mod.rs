@@ -11,7 +11,7 @@ use super::{ConfigError, SettingError, text_file};
 use crate::replica_set::group_name::{DEFAULT_NAME, check_name};
 use crate::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use options::OPTIONS;
-use replication::{Discovery, NodeInfo, PeerSource, Supervision, Timeouts};
+use replication::{Detector, Discovery, NodeInfo, PeerSource, Supervision, Timeouts, socket_path};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use tls::PeerCertificates;
 
 /// The configuration of one node of a replica set.
 pub struct ReplicaSetConfig {
-    /// Where to accept peers.
+    /// Where to accept peers. If the peer address is a Unix socket, this is port 0 of the loopback address.
     pub listen: SocketAddr,
     /// The caller adds the log codec.
     pub raft: replication::Config,
@@ -39,8 +39,12 @@ impl ReplicaSetConfig {
                 None => Ok(None),
             };
         }
-        let listen = settings.peer_option("peer-listen").parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
-        let listen = listen.ok_or_else(|| invalid("peer-listen", "expected an IP address and a port, such as 127.0.0.1:7379"))?;
+        let listen = match settings.peer_option("peer-listen") {
+            text if socket_path(text).is_some() => Some(SocketAddr::from(([127, 0, 0, 1], 0))),
+            text => text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0),
+        };
+        let listen =
+            listen.ok_or_else(|| invalid("peer-listen", "expected IP:PORT, such as 127.0.0.1:7379, or unix: and an absolute path"))?;
         let dir = settings.dir.clone().ok_or_else(|| conflict("a replica set requires a data directory; start the server with --dir"))?;
         if settings.origin.is_some() {
             return Err(conflict("--replicaof cannot be combined with --peer-listen"));
@@ -48,7 +52,7 @@ impl ReplicaSetConfig {
         if settings.port_base() == 0 {
             return Err(conflict("a replica set requires a fixed --port or --tls-port"));
         }
-        if [Some(settings.port), settings.tls.port].contains(&Some(listen.port())) {
+        if listen.port() != 0 && [Some(settings.port), settings.tls.port].contains(&Some(listen.port())) {
             return Err(conflict(format!("--peer-listen needs its own port, but clients use {}", listen.port())));
         }
         let ms = |name| Duration::from_millis(settings.peer_number(name));
@@ -95,7 +99,13 @@ impl Settings {
 
     pub fn supervision(&self) -> Supervision {
         let ms = |name| Duration::from_millis(self.peer_number(name));
-        Supervision::new(ms("peer-stall-ms"), ms("peer-clock-skew-ms"))
+        let mut supervision = Supervision::new(ms("peer-stall-ms"), ms("peer-clock-skew-ms"));
+        supervision.detector = match self.peer_option("peer-detector") {
+            "phi-accrual" => Detector::PhiAccrual(self.peer_number("peer-phi-threshold") as f64),
+            "quorum" => Detector::Quorum,
+            _ => Detector::Timeout,
+        };
+        supervision
     }
 
     /// Whether this node asks an existing cluster for a place in a named group.
@@ -139,7 +149,9 @@ pub(super) fn cluster_port_offset(port: u16, cores: u16) -> u16 {
 }
 
 fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, ConfigError> {
+    let socket = Some(settings.peer_option("peer-listen")).filter(|text| socket_path(text).is_some());
     let peer = match settings.peer_option("peer-advertise") {
+        text if socket.is_some() && !text.is_empty() => return Err(conflict("--peer-advertise cannot be combined with a Unix socket")),
         "" if listen.ip().is_unspecified() => return Err(conflict(format!("--peer-listen {listen} requires --peer-advertise HOST:PORT"))),
         "" => Address { host: listen.ip().to_string(), port: listen.port() },
         text => address("peer-advertise", text)?,
@@ -157,7 +169,7 @@ fn node_info(settings: &Settings, listen: SocketAddr) -> Result<NodeInfo, Config
         metadata.extend(port.filter(|port| *port != 0).map(|port| (format!("{PORT_KEY}{name}"), port.to_string())));
     }
     Ok(NodeInfo {
-        peer_address: peer.to_string(),
+        peer_address: socket.map_or_else(|| peer.to_string(), str::to_owned),
         client_address: client.to_string(),
         http_address: http.map(|port| Address { port, ..client }.to_string()).unwrap_or_default(),
         tags: tags(settings)?,
@@ -195,6 +207,13 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
         }
         Some(("dns", _)) if !join_only && expected_nodes == 0 => Err(conflict("--peers dns:NAME:PORT requires --peers-expected")),
         Some(("dns", host)) => Ok(PeerSource::Dns(address(name, host)?.to_string())),
+        Some(("s3" | "gs" | "az", path)) if path.starts_with("//") => match !join_only && expected_nodes == 0 {
+            true => Err(conflict(format!("--peers {text} requires --peers-expected"))),
+            false => Ok(PeerSource::Address(text.to_owned())),
+        },
+        Some(("unix", path)) if path.parse::<u16>().is_err() => {
+            replication::check_address(text).map_err(|why| invalid(name, why)).map(|()| PeerSource::Address(text.to_owned()))
+        }
         _ => Ok(PeerSource::Address(address(name, text)?.to_string())),
     };
     let sources = settings.peer_list(name).map(source).collect::<Result<Vec<_>, _>>()?;

@@ -19,14 +19,32 @@ const fn option(name: &'static str, value_name: &'static str, kind: Kind, defaul
 }
 
 const PATH: Kind = Text("a path");
-const PEERS: Kind = Text("a comma-separated list of HOST:PORT, file:PATH or dns:NAME:PORT");
+const PEERS: Kind = Text("a comma-separated list of HOST:PORT, unix:PATH, file:PATH, dns:NAME:PORT or s3://BUCKET/PREFIX");
 const TIMEOUT: Kind = Count(5, 3_600_000, "milliseconds");
 
 /// In the order of `--help`.
 pub(crate) const OPTIONS: &[PeerOption] = &[
-    option("peer-listen", "IP:PORT", Text("IP:PORT"), "", "Run as a node of a replica set, and accept peers here. Requires --dir"),
-    option("peers", "LIST", PEERS, "", "Nodes that form a new replica set: HOST:PORT, file:PATH or dns:NAME:PORT, comma-separated"),
-    option("peers-expected", "COUNT", Count(0, 32, ""), "0", "Number of nodes needed to form the replica set. Required with dns: peers"),
+    option(
+        "peer-listen",
+        "ADDRESS",
+        Text("IP:PORT or unix:PATH"),
+        "",
+        "Run as a node of a replica set, and accept peers here. Requires --dir",
+    ),
+    option(
+        "peers",
+        "LIST",
+        PEERS,
+        "",
+        "Nodes that form a new replica set: HOST:PORT, unix:PATH, file:PATH, dns:NAME:PORT or s3://BUCKET/PREFIX, comma-separated",
+    ),
+    option(
+        "peers-expected",
+        "COUNT",
+        Count(0, 32, ""),
+        "0",
+        "Number of nodes needed to form the replica set. Required with dns: and s3:// peers",
+    ),
     option("join", "LIST", PEERS, "", "Join the existing replica set of these peers, written as for --peers"),
     option(
         "group",
@@ -84,6 +102,14 @@ pub(crate) const OPTIONS: &[PeerOption] = &[
         "5000",
         "A node whose clock is further from those of the other voters cannot lead",
     ),
+    option(
+        "peer-detector",
+        "DETECTOR",
+        Word(&["timeout", "phi-accrual", "quorum"]),
+        "timeout",
+        "How this node judges the others' health in its reports: timeout, phi-accrual or quorum. Elections do not depend on it",
+    ),
+    option("peer-phi-threshold", "PHI", Count(1, 100, ""), "8", "With the phi-accrual detector, the suspicion at which a node is suspect"),
     option("peer-suspect-ms", "MS", TIMEOUT, "2000", "Silence after which a node is reported as suspect"),
     option("peer-dead-ms", "MS", TIMEOUT, "10000", "Silence after which a node is reported as dead"),
     option(
