@@ -15,7 +15,7 @@ const KEPT_BYTES_MAX: u64 = 16 << 30;
 /// The flags of a server that is archived.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ArchiveOptions {
-    /// Archive the WAL continuously for point-in-time recovery, to a directory or s3://BUCKET/PREFIX.
+    /// Archive the WAL continuously for point-in-time recovery, to a directory, or an s3://, gs:// or az:// address.
     #[arg(long = "archive", value_name = "STORE")]
     pub store: Option<String>,
 

@@ -19,5 +19,6 @@ pub mod replica_set;
 pub mod settings;
 mod text_file;
 pub mod tls;
+mod xml;
 
 pub use error::{ConfigError, SettingError};

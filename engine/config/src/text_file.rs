@@ -15,11 +15,12 @@ pub(super) enum Format {
     Toml,
     Yaml,
     Json,
+    Xml,
     Redis,
 }
 
 impl Format {
-    /// Uses the extension if it names a format. Otherwise the file is TOML, unless its first entry has the form `name value`.
+    /// Uses the extension if it names a format. Otherwise the file is TOML, unless it starts with `<` or with `name value`.
     pub(super) fn detect(path: &Path, text: &str) -> Format {
         let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         let is_directive = first
@@ -29,6 +30,8 @@ impl Format {
             Some("json") => Format::Json,
             Some("yaml" | "yml") => Format::Yaml,
             Some("toml") => Format::Toml,
+            Some("xml") => Format::Xml,
+            _ if text.trim_start().starts_with('<') => Format::Xml,
             _ if is_directive => Format::Redis,
             _ => Format::Toml,
         }

@@ -18,11 +18,11 @@ pub struct Fixed {
 /// All startup-only options, in alphabetical order.
 pub static FIXED: &[Fixed] = &[
     Fixed { name: "access-log", kind: Kind::Text("a path"), get: |o| path(o.access_log.as_ref()) },
-    Fixed { name: "archive", kind: Kind::Text("a directory, or s3://BUCKET/PREFIX"), get: |o| text(o.archive.store.as_ref()) },
+    Fixed { name: "archive", kind: STORE, get: |o| text(o.archive.store.as_ref()) },
     Fixed { name: "archive-every-s", kind: Kind::Count(1, 86_400, "seconds"), get: |o| text(o.archive.every_s.as_ref()) },
     Fixed { name: "archive-kept-bytes", kind: Kind::Bytes(0, u64::MAX), get: |o| text(o.archive.kept_bytes.as_ref()) },
     Fixed { name: "audit-log", kind: Kind::Text("a path"), get: |o| path(o.audit_log.as_ref()) },
-    Fixed { name: "backup-to", kind: Kind::Text("a directory, or s3://BUCKET/PREFIX"), get: |o| text(o.backup_to.as_ref()) },
+    Fixed { name: "backup-to", kind: STORE, get: |o| text(o.backup_to.as_ref()) },
     Fixed { name: "cluster-port-first", kind: PORT, get: |o| text(o.cluster_port_first.as_ref()) },
     Fixed { name: "cluster-ports", kind: ON_OR_OFF, get: |o| word(o.cluster_ports.as_ref()) },
     Fixed {
@@ -66,6 +66,7 @@ impl ServerOptions {
 
 const PORT: Kind = Kind::Count(0, u16::MAX as i64, "");
 const PORT_OR_OFF: Kind = Kind::Text("a port below 65536, or off");
+const STORE: Kind = Kind::Text("a directory, or an s3://, gs:// or az:// address");
 const ON_OR_OFF: Kind = Kind::Word(&["on", "off"]);
 
 fn text<T: ToString>(value: Option<&T>) -> String {

@@ -204,12 +204,12 @@ pub struct ServerOptions {
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
 
-    /// OTLP/HTTP collector for traces, such as http://127.0.0.1:4318. Default: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or
+    /// OTLP/HTTP collector for traces and metrics, such as http://127.0.0.1:4318. Default: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or
     /// OTEL_EXPORTER_OTLP_ENDPOINT.
     #[arg(long, value_name = "URL", value_parser = collector_url)]
     pub otlp_endpoint: Option<String>,
 
-    /// Store for backups requested through /v1/backups: a directory or s3://BUCKET/PREFIX.
+    /// Store for backups requested through /v1/backups: a directory, or an s3://, gs:// or az:// address.
     #[arg(long, value_name = "STORE")]
     pub backup_to: Option<String>,
 
@@ -225,7 +225,7 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PORT")]
     pub cluster_port_first: Option<u16>,
 
-    /// Configuration file in TOML, YAML, JSON or redis.conf format.
+    /// Configuration file in TOML, YAML, JSON, XML or redis.conf format.
     #[arg(long, value_name = "FILE", env = "COREWHEEL_CONFIG")]
     pub config: Option<PathBuf>,
 

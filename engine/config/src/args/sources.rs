@@ -3,7 +3,7 @@
 use crate::redis_conf::Directive;
 use crate::redis_conf::directives::canonical_name;
 use crate::text_file::Format;
-use crate::{ConfigError, redis_conf, text_file};
+use crate::{ConfigError, redis_conf, text_file, xml};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -130,6 +130,7 @@ impl ConfigSources {
             Format::Redis => return ConfigSources::of_redis_conf(path, text),
             Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
             Format::Yaml => serde_saphyr::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Xml => xml::parse(text).map_err(|error| invalid(&error))?,
             Format::Toml => toml::from_str(text).map_err(|error| invalid(&error))?,
         };
         let mut sources = ConfigSources::default();

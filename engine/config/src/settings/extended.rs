@@ -22,6 +22,7 @@ pub const DISK_SPILL_ALL: Extended = Extended { name: "disk-spill-all", default:
 pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 pub const HTTP_CONNECTIONS_MAX: Extended = Extended { name: "http-max-connections", default: "1024" };
 pub const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
+pub const OTLP_METRICS_EVERY_S: Extended = Extended { name: "otlp-metrics-every-s", default: "0" };
 pub const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
 pub const SQL_MEMORY_MIB: Extended = Extended { name: "sql-memory-mb", default: "0" };
 

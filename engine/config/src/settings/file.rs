@@ -37,7 +37,7 @@ impl Settings {
         let after = match Format::detect(path, &before) {
             Format::Toml => self.rewritten(&before)?,
             Format::Redis => redis_conf::rewrite::rewritten(self, path, &before).map_err(|error| error.to_string())?,
-            Format::Json | Format::Yaml => return Err("only TOML and redis.conf files can be rewritten".to_owned()),
+            Format::Json | Format::Yaml | Format::Xml => return Err("only TOML and redis.conf files can be rewritten".to_owned()),
         };
         replace_file(path, &after).map_err(|error| error.to_string())
     }

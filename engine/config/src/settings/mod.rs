@@ -553,6 +553,9 @@ impl Settings {
             ("http-max-connections", _) => {
                 table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))
             }
+            ("otlp-metrics-every-s", _) => {
+                table::OTLP_INTERVAL.check(value).and_then(|value| extended::OTLP_METRICS_EVERY_S.store(self, &value))
+            }
             ("sql-memory-mb", _) => table::SQL_MEMORY.check(value).and_then(|value| extended::SQL_MEMORY_MIB.store(self, &value)),
             ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
             ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),

@@ -1,7 +1,7 @@
 //! The table of settings.
 
 use super::accessors::{field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes};
-use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
+use super::extended::{KEYSPACE_SCOPE, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
@@ -18,6 +18,7 @@ use shards::events::Classes;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
+pub(super) const OTLP_INTERVAL: Kind = Count(0, 86_400, "seconds");
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
@@ -350,6 +351,13 @@ pub static SETTINGS: &[Setting] = &[
         kind: Word(&["cluster", "primary"]),
         get: |s| KEYSPACE_SCOPE.text(s).to_owned(),
         set: Some(|s, text| KEYSPACE_SCOPE.store(s, text)),
+    },
+    Setting {
+        name: "otlp-metrics-every-s",
+        summary: "Interval at which all metrics are sent to --otlp-endpoint; 0 sends none.",
+        kind: OTLP_INTERVAL,
+        get: |s| OTLP_METRICS_EVERY_S.text(s).to_owned(),
+        set: None,
     },
     Setting {
         name: "pipeline-order",
