@@ -22,6 +22,7 @@ mod grpc;
 mod http;
 mod listener;
 mod machines;
+mod otlp;
 pub mod pool;
 mod queue;
 mod rcp;
@@ -43,6 +44,8 @@ pub use config::{Bound, Collector, Config, Listening, Protocol, RcpConfig, Setup
 #[doc(hidden)]
 pub use coordinator::Coordinator;
 pub use pool::{Pool, PoolError};
+#[doc(hidden)]
+pub use store::pb as etcd_messages;
 
 use ::shards::share::Limit;
 use admission::Connections;
@@ -53,6 +56,7 @@ use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 
@@ -114,8 +118,13 @@ pub fn serve(
     let runtime = runtime.worker_threads(setup.threads.max(1)).thread_name("gateway").enable_all().build().map_err(Failure::Runtime)?;
     runtime.block_on(async {
         let pool = Pool::start(config, setup.is_replica_set);
+        let setting = |name| setup.settings.iter().find(|setting| setting.name == name).map_or("", |setting| &setting.value);
+        let resource = otlp::resource(if setting("port") == "0" { setting("tls-port") } else { setting("port") });
         if let Some(collector) = config.collector.clone() {
-            tokio::spawn(traces::export(pool.clone(), collector));
+            tokio::spawn(traces::export(pool.clone(), collector, resource.clone()));
+        }
+        if let Ok(every_s @ 1..) = setting("otlp-metrics-every-s").parse() {
+            tokio::spawn(otlp::export_metrics(pool.clone(), config.collector.clone(), resource, Duration::from_secs(every_s)));
         }
         let certificates = Arc::new(Certificates::new(pool.clone(), certify));
         let start = |addresses: &[SocketAddr], handler, name, connections_max| {
@@ -124,8 +133,7 @@ pub fn serve(
                 Connections::new(pool.tenants(), name, Limit::per_tenant(connections_max))
             })
         };
-        let connections_max = setup.settings.iter().find(|setting| setting.name == "http-max-connections");
-        let connections_max = connections_max.and_then(|setting| setting.value.parse().ok()).unwrap_or(CONNECTIONS_MAX);
+        let connections_max = setting("http-max-connections").parse().unwrap_or(CONNECTIONS_MAX);
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
         let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));

@@ -1,13 +1,11 @@
-//! Exports request traces to an OpenTelemetry collector once a second, using OTLP/HTTP with JSON.
+//! Exports request traces to an OpenTelemetry collector once a second.
 //!
-//! Each request is a span with one child per latency phase, named by OpenTelemetry's database conventions. Spans that the collector does
-//! not accept are dropped.
+//! Each request is a span with one child per latency phase, named by OpenTelemetry's database conventions.
 
 use crate::answer::{integer, parts, text};
 use crate::config::Collector;
+use crate::otlp::{Exporter, attribute, scope, traces_url};
 use crate::pool::{Pool, PoolError};
-use percent_encoding::percent_decode_str;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value as Json, json};
 use shards::wire::Value;
 use std::hash::{BuildHasher, RandomState};
@@ -15,8 +13,6 @@ use std::time::Duration;
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long the collector may take.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Latency phases, in the order of the server's reply.
 const PARTS: [&str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
@@ -47,58 +43,20 @@ fn split(header: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// The export loop.
-pub(crate) async fn export(pool: Pool, collector: Collector) {
-    // A provider may already be installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers());
-    if collector.endpoint.starts_with("http://") {
-        // Plain HTTP must also work on a system without CA certificates.
-        builder = builder.tls_certs_only([]);
-    }
-    let client = match builder.build() {
-        Ok(client) => client,
-        Err(error) => return tracing::error!(%error, "trace export is disabled: cannot create the HTTP client"),
-    };
-    // The specification treats the signal-specific variable as a complete URL, and any other endpoint as a base URL.
-    let complete = std::env::var("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").ok().filter(|url| *url == collector.endpoint);
-    let url = complete.unwrap_or_else(|| format!("{}/v1/traces", collector.endpoint.trim_end_matches('/')));
+pub(crate) async fn export(pool: Pool, collector: Collector, resource: Json) {
+    let Some(mut exporter) = Exporter::new("traces", traces_url(&collector)) else { return };
     let writer = Writer::new(&collector);
-    let mut is_failing = false;
     loop {
         tokio::time::sleep(EVERY).await;
         let Ok(Ok(spans)) = pool.ask_as_gateway(&["GATEWAY", "TRACES"]).await.map(|told| writer.spans(told)) else { continue };
-        if spans.is_empty() {
-            continue;
-        }
-        let sent = client.post(&url).header(CONTENT_TYPE, "application/json").body(writer.request(spans).to_string()).send().await;
-        // The address may have a password in it.
-        match sent.and_then(reqwest::Response::error_for_status).map_err(reqwest::Error::without_url) {
-            Ok(_) => is_failing = false,
-            Err(error) if !is_failing => {
-                is_failing = true;
-                tracing::warn!(%error, "trace export failed; dropping traces until the collector recovers");
-            }
-            Err(_) => {}
+        if !spans.is_empty() {
+            exporter.send(&json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"scope": scope(), "spans": spans}]}]})).await;
         }
     }
-}
-
-/// Parses the percent-encoded `name=value` list in the OTLP headers variable.
-fn headers() -> HeaderMap {
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let list = variable("OTEL_EXPORTER_OTLP_TRACES_HEADERS").or_else(|| variable("OTEL_EXPORTER_OTLP_HEADERS")).unwrap_or_default();
-    let pairs = list.split(',').filter_map(|pair| {
-        let (name, value) = pair.split_once('=')?;
-        let mut value = HeaderValue::from_str(&percent_decode_str(value.trim()).decode_utf8().ok()?).ok()?;
-        value.set_sensitive(true);
-        Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, value))
-    });
-    pairs.collect()
 }
 
 /// Converts the server's traces to OTLP spans.
 struct Writer {
-    service: String,
     collector: Collector,
     /// Keyed hash of a counter, for unpredictable IDs.
     id_hasher: RandomState,
@@ -107,21 +65,12 @@ struct Writer {
 
 impl Writer {
     fn new(collector: &Collector) -> Writer {
-        let service = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| "corewheel".to_owned());
-        Writer { service, collector: collector.clone(), id_hasher: RandomState::new(), drawn: 0.into() }
+        Writer { collector: collector.clone(), id_hasher: RandomState::new(), drawn: 0.into() }
     }
 
     fn id(&self) -> String {
         self.drawn.set(self.drawn.get() + 1);
         format!("{:016x}", self.id_hasher.hash_one(self.drawn.get()).max(1))
-    }
-
-    /// The body of a request to the collector.
-    fn request(&self, spans: Vec<Json>) -> Json {
-        json!({"resourceSpans": [{
-            "resource": {"attributes": [attribute("service.name", &self.service)]},
-            "scopeSpans": [{"scope": {"name": "corewheel", "version": env!("CARGO_PKG_VERSION")}, "spans": spans}],
-        }]})
     }
 
     fn spans(&self, told: Value) -> Result<Vec<Json>, PoolError> {
@@ -175,10 +124,6 @@ impl Writer {
         spans.append(&mut children);
         Ok(())
     }
-}
-
-fn attribute(key: &str, value: &str) -> Json {
-    json!({"key": key, "value": {"stringValue": value}})
 }
 
 /// OTLP encodes 64-bit integers as JSON strings.

@@ -169,6 +169,8 @@ metrics! {
         "Size of the rows that this node's query tasks returned.";
     SQL_QUERY_FALLBACKS_TOTAL: Counter "corewheel_sql_query_fallbacks_total" []
         "Distributed queries that ran on this node alone instead.";
+    FUNCTION_COUNTER_TOTAL: Counter "corewheel_function_counter_total" [library, name] "What WebAssembly functions gave to counter_add.";
+    FUNCTION_GAUGE: Gauge "corewheel_function_gauge" [library, name] "What a WebAssembly function last gave to gauge_set.";
     REPLICAS: Gauge "corewheel_replicas" [] "Connected replicas.";
     REPLICATION_OFFSET_BYTES_TOTAL: Counter "corewheel_replication_offset_bytes_total" [] "Replication stream offset.";
     REPLICA_LAG_SECONDS: Gauge "corewheel_replica_lag_seconds" [replica] "Time since a replica's last acknowledgment.";

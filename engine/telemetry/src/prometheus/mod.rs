@@ -3,6 +3,7 @@
 //! Workers keep plain counters without atomics. Each scrape copies their values into a [`Scrape`], which acts as a one-shot collector.
 
 pub mod catalog;
+mod otlp;
 
 use super::metrics::Latency;
 use catalog::Metric;
@@ -18,6 +19,11 @@ use std::fmt;
 pub enum Format {
     Prometheus,
     OpenMetrics,
+    /// A JSON array of OTLP metrics, with the Unix times of the server's start and of the scrape.
+    Otlp {
+        started_ms: u64,
+        now_ms: u64,
+    },
 }
 
 /// The value of one series.
@@ -73,12 +79,15 @@ impl Scrape {
     }
 
     pub fn into_text(self, format: Format) -> String {
+        if let Format::Otlp { started_ms, now_ms } = format {
+            return otlp::encode(&self, started_ms, now_ms).to_string();
+        }
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
         let mut out = String::new();
         let result = match format {
-            Format::Prometheus => prometheus_text::encode(&mut out, &registry),
             Format::OpenMetrics => text::encode(&mut out, &registry),
+            _ => prometheus_text::encode(&mut out, &registry),
         };
         result.expect("writing to a String cannot fail");
         out.split_inclusive('\n').map(|line| with_decimal_bound(line).map_or(Cow::Borrowed(line), Cow::Owned)).collect()

@@ -1,0 +1,68 @@
+"""Metrics reach a collector over OTLP, with the values and series that Prometheus gets."""
+
+import json
+import os
+import queue
+import re
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from e2e.released import http_get
+from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
+from judge.server import Server
+
+EXPORTS: queue.Queue[Any] = queue.Queue()
+
+
+class Collector(BaseHTTPRequestHandler):
+    """Refuses the first export."""
+
+    has_refused = False
+
+    def do_POST(self) -> None:
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if (self.path, self.headers["X-Key"]) == ("/v1/metrics", "a b") and Collector.has_refused:
+            EXPORTS.put(body["resourceMetrics"][0])
+        self.send_response_only(200 if Collector.has_refused else 503)
+        self.end_headers()
+        Collector.has_refused = True
+
+
+def point(metric: Any, kind: str, label: str) -> Any:
+    return next((each for each in metric[kind]["dataPoints"] if each["attributes"][0]["value"]["stringValue"] == label), {})
+
+
+def main() -> None:
+    collector = HTTPServer((LOOPBACK, 0), Collector)
+    threading.Thread(target=collector.serve_forever, daemon=True).start()
+    flags = ["--otlp-endpoint", f"http://{LOOPBACK}:{collector.server_port}", "--otlp-metrics-every-s", "1"]
+    environment = {"OTEL_EXPORTER_OTLP_METRICS_HEADERS": "x-key=a%20b", "OTEL_RESOURCE_ATTRIBUTES": "zone=a"}
+    with Server([os.environ["COREWHEEL"], "server"], extra=flags, env=environment) as server, server.client() as client:
+        for number in range(20):
+            client.call("SET", number, "value")
+
+        def export_with_all_writes() -> Any:
+            export = EXPORTS.get(timeout=TIMEOUT_S)
+            metrics = {metric["name"]: metric for metric in export["scopeMetrics"][0]["metrics"]}
+            commands = metrics.get("corewheel_commands_total")
+            return commands and point(commands, "sum", "set").get("asInt") == "20" and (export["resource"], metrics)
+
+        resource, metrics = wait_for("an export", export_with_all_writes)
+        scraped = set(re.findall(r"^(\w+?)(?:_bucket|_sum|_count)?[{ ]", http_get(server, "/metrics"), re.MULTILINE))
+    assert scraped == set(metrics), scraped ^ set(metrics)
+    attributes = {each["key"]: each["value"]["stringValue"] for each in resource["attributes"]}
+    assert attributes.pop("service.instance.id").endswith(f":{server.port}") and attributes == {"service.name": "corewheel", "zone": "a"}
+    assert point(metrics["corewheel_keys"], "gauge", "0")["asInt"] == "20"
+    latency = point(metrics["corewheel_command_duration_seconds"], "histogram", "set")
+    assert len(latency["bucketCounts"]) == len(latency["explicitBounds"]) + 1, latency
+    assert sum(map(int, latency["bucketCounts"])) == int(latency["count"]) > 0, latency
+    assert 0 < int(latency["startTimeUnixNano"]) <= int(latency["timeUnixNano"]), latency
+    print(f"ok {len(metrics)} metrics")
+
+
+if __name__ == "__main__":
+    main()
