@@ -1,18 +1,20 @@
-//! Builds a client from an `s3://` address and environment variables.
+//! Builds a client from an `s3://`, `gs://` or `az://` address and environment variables.
 
 use super::transport::Connector;
 use super::{Bucket, Inner, RETRY_FOR, StoreError};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Builder;
 
-/// The default of `AWS_READ_TIMEOUT`. A whole transfer has no time limit unless `AWS_TIMEOUT` sets one.
+/// The default of `*_READ_TIMEOUT`. A whole transfer has no time limit unless `*_TIMEOUT` sets one.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The default of `AWS_CONNECT_TIMEOUT`.
+/// The default of `*_CONNECT_TIMEOUT`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Retries use exponential backoff with jitter, about 15 seconds in total.
@@ -22,40 +24,89 @@ const RETRY_LAST: Duration = Duration::from_secs(5);
 
 type Environment = BTreeMap<String, String>;
 
+/// A kind of object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Provider {
+    S3,
+    Google,
+    Azure,
+}
+
+impl Provider {
+    pub(super) fn of(address: &str) -> Option<Provider> {
+        let (scheme, _) = address.split_once("://")?;
+        [Provider::S3, Provider::Google, Provider::Azure].into_iter().find(|provider| provider.scheme() == scheme)
+    }
+
+    pub(super) fn scheme(self) -> &'static str {
+        match self {
+            Provider::S3 => "s3",
+            Provider::Google => "gs",
+            Provider::Azure => "az",
+        }
+    }
+
+    /// The prefix of its environment variables.
+    pub(super) fn prefix(self) -> &'static str {
+        match self {
+            Provider::S3 => "AWS",
+            Provider::Google => "GOOGLE",
+            Provider::Azure => "AZURE",
+        }
+    }
+
+    /// The usual variables for credentials.
+    pub(super) fn credentials(self) -> &'static str {
+        match self {
+            Provider::S3 => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY",
+            Provider::Google => "GOOGLE_APPLICATION_CREDENTIALS",
+            Provider::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
+        }
+    }
+}
+
 pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, StoreError> {
-    let (bucket, prefix) = parse(address)?;
+    let (provider, bucket, prefix) = parse(address)?;
     // This fails only if the provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    let variable = |name: &str| format!("{}_{name}", provider.prefix());
+    // `object_store` parses these two itself, but its error does not name the variable.
+    duration(environment, &variable("TIMEOUT"))?;
+    duration(environment, &variable("CONNECT_TIMEOUT"))?;
+    let connector = Connector { read_timeout: duration(environment, &variable("READ_TIMEOUT"))?.unwrap_or(READ_TIMEOUT) };
+    let allow_http = environment.get(&variable("ALLOW_HTTP")).or(environment.get("ALLOW_HTTP"));
+    let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
     let retry = RetryConfig {
         backoff: BackoffConfig { init_backoff: RETRY_FIRST, max_backoff: RETRY_LAST, base: 3.0 },
         max_retries: RETRIES,
         retry_timeout: RETRY_FOR,
     };
-    let store = builder(environment)?.with_bucket_name(&bucket).with_retry(retry).build();
+    // Applies the environment on top of our defaults. The builders' `from_env` allows only the opposite order.
+    macro_rules! build {
+        ($builder:expr, $key:ident, $with_bucket:ident) => {{
+            let mut builder =
+                $builder.with_client_options(ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout_disabled());
+            for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(&variable(""))) {
+                match name.to_ascii_lowercase().parse() {
+                    Ok($key::Client(_)) if value.is_empty() => {}
+                    Ok(key) => builder = builder.with_config(key, value),
+                    Err(_) => {}
+                }
+            }
+            let builder = builder.with_config($key::Client(ClientConfigKey::AllowHttp), allow_http.to_string());
+            let store = builder.with_http_connector(connector).with_retry(retry).$with_bucket(&bucket).build();
+            store.map(|store| Box::new(store) as Box<dyn ObjectStore>)
+        }};
+    }
+    let store = match provider {
+        Provider::S3 => build!(AmazonS3Builder::new(), AmazonS3ConfigKey, with_bucket_name),
+        Provider::Google => build!(GoogleCloudStorageBuilder::new(), GoogleConfigKey, with_bucket_name),
+        Provider::Azure => build!(MicrosoftAzureBuilder::new(), AzureConfigKey, with_container_name),
+    };
     let store = store.map_err(|error| StoreError::of("open", address, &bucket, &error))?;
     let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("objects").enable_io().enable_time().build();
     let runtime = runtime.map_err(|error| StoreError::new(format!("cannot start the client thread for {address}: {error}")))?;
-    Ok(Bucket { inner: Arc::new(Inner { store, bucket, prefix, runtime }) })
-}
-
-/// Applies the environment on top of our defaults. `AmazonS3Builder::from_env` allows only the opposite order.
-fn builder(environment: &Environment) -> Result<AmazonS3Builder, StoreError> {
-    let defaults = ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout_disabled();
-    let mut builder = AmazonS3Builder::new().with_client_options(defaults);
-    for (name, value) in environment.iter().filter(|(name, _)| name.starts_with("AWS_")) {
-        match name.to_ascii_lowercase().parse() {
-            Ok(AmazonS3ConfigKey::Client(_)) if value.is_empty() => {}
-            Ok(key) => builder = builder.with_config(key, value),
-            Err(_) => {}
-        }
-    }
-    let allow_http = ["AWS_ALLOW_HTTP", "ALLOW_HTTP"].iter().find_map(|name| environment.get(*name));
-    let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
-    // `object_store` parses these two itself, but its error does not name the variable.
-    duration(environment, "AWS_TIMEOUT")?;
-    duration(environment, "AWS_CONNECT_TIMEOUT")?;
-    let read_timeout = duration(environment, "AWS_READ_TIMEOUT")?.unwrap_or(READ_TIMEOUT);
-    Ok(builder.with_allow_http(allow_http).with_http_connector(Connector { read_timeout }))
+    Ok(Bucket { inner: Arc::new(Inner { store, provider, bucket, prefix, runtime }) })
 }
 
 fn duration(environment: &Environment, name: &str) -> Result<Option<Duration>, StoreError> {
@@ -66,17 +117,17 @@ fn duration(environment: &Environment, name: &str) -> Result<Option<Duration>, S
     }
 }
 
-/// Splits an address into bucket and prefix.
-fn parse(address: &str) -> Result<(String, Path), StoreError> {
-    let wrong = || StoreError::new(format!("`{address}` is not a bucket address: expected s3://BUCKET or s3://BUCKET/PREFIX"));
-    let rest = address.strip_prefix("s3://").ok_or_else(wrong)?;
+/// Splits an address into provider, bucket and prefix.
+fn parse(address: &str) -> Result<(Provider, String, Path), StoreError> {
+    let wrong = || StoreError::new(format!("`{address}` is not a bucket address: expected s3://, gs:// or az://, then BUCKET[/PREFIX]"));
+    let (provider, (_, rest)) = Provider::of(address).zip(address.split_once("://")).ok_or_else(wrong)?;
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     if bucket.is_empty() || !bucket.bytes().all(is_name) {
         return Err(wrong());
     }
     let prefix = Path::parse(prefix.trim_end_matches('/')).map_err(|_| wrong())?;
-    Ok((bucket.to_owned(), prefix))
+    Ok((provider, bucket.to_owned(), prefix))
 }
 
 #[cfg(test)]
@@ -159,12 +210,13 @@ mod tests {
 
     #[test]
     fn an_address_is_a_bucket_and_perhaps_a_prefix() {
-        let parts = |address: &str| parse(address).map(|(bucket, prefix)| (bucket, prefix.to_string())).ok();
+        let parts = |address: &str| parse(address).map(|(_, bucket, prefix)| (bucket, prefix.to_string())).ok();
         let found = |bucket: &str, prefix: &str| Some((bucket.to_owned(), prefix.to_owned()));
         assert_eq!(parts("s3://things"), found("things", ""));
         assert_eq!(parts("s3://things/"), found("things", ""));
         assert_eq!(parts("s3://things/a/b/"), found("things", "a/b"));
-        for wrong in ["things", "s3:/things", "s3://", "s3:///a", "s3://user:word@things/a", "s3://things/a//b", "gs://things"] {
+        assert_eq!([parts("gs://things/a"), parts("az://things/a")], [found("things", "a"), found("things", "a")]);
+        for wrong in ["things", "s3:/things", "s3://", "s3:///a", "s3://user:word@things/a", "s3://things/a//b", "ftp://things"] {
             assert_eq!(parts(wrong), None, "{wrong}");
         }
         assert_eq!(open_with(&mock().1, &[]).unwrap().to_string(), "s3://things/a");

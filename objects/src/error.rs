@@ -1,5 +1,6 @@
 //! Turns object store errors into actionable messages.
 
+use crate::config::Provider;
 use std::error::Error;
 use std::fmt;
 
@@ -10,7 +11,20 @@ pub struct StoreError {
 }
 
 /// Environment variables whose values are redacted. A proxy URL may contain a password.
-const SECRETS: [&str; 3] = ["AWS_PROXY_URL", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+const SECRETS: &[&str] = &[
+    "AWS_PROXY_URL",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AZURE_CLIENT_SECRET",
+    "AZURE_PROXY_URL",
+    "AZURE_STORAGE_ACCESS_KEY",
+    "AZURE_STORAGE_ACCOUNT_KEY",
+    "AZURE_STORAGE_CLIENT_SECRET",
+    "AZURE_STORAGE_TOKEN",
+    "GOOGLE_BEARER_TOKEN",
+    "GOOGLE_PROXY_URL",
+    "GOOGLE_SERVICE_ACCOUNT_KEY",
+];
 
 impl StoreError {
     pub(crate) fn new(text: impl Into<String>) -> StoreError {
@@ -18,28 +32,32 @@ impl StoreError {
         for secret in SECRETS.iter().filter_map(|name| std::env::var(name).ok()).filter(|secret| !secret.is_empty()) {
             text = text.replace(&secret, "***");
         }
-        StoreError { text }
+        // Azure's shared access signatures are in the URL.
+        let mut parts = text.split("sig=");
+        let first = parts.next().unwrap_or_default().to_owned();
+        StoreError { text: parts.fold(first, |text, part| format!("{text}sig=***{}", part.trim_start_matches(|c| !"& )".contains(c)))) }
     }
 
     /// Describes the failure of operation `what` on the object at `place`.
     pub(crate) fn of(what: &str, place: &str, bucket: &str, error: &object_store::Error) -> StoreError {
         let text = chain(error);
-        let response = answer(&text);
+        let (response, provider) = (answer(&text), Provider::of(place).unwrap_or(Provider::S3));
         StoreError::new(match error {
-            _ if response.contains("NoSuchBucket") => format!("cannot {what} {place}: there is no bucket {bucket}; create it first"),
+            _ if text.contains("Account must be specified") => format!("cannot {what} {place}: set AZURE_STORAGE_ACCOUNT_NAME"),
+            _ if is_bucket_missing(&response) => format!("cannot {what} {place}: there is no bucket {bucket}; create it first"),
             object_store::Error::NotFound { .. } => format!("cannot {what} {place}: no such object"),
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
                 format!("cannot {what} {place}: access denied; check the credentials and their permissions: {response}")
             }
             _ if text.contains("URL scheme is not allowed") => {
-                format!("cannot {what} {place}: the endpoint uses unencrypted HTTP; set AWS_ALLOW_HTTP=true to allow it")
+                format!("cannot {what} {place}: the endpoint uses unencrypted HTTP; set {}_ALLOW_HTTP=true to allow it", provider.prefix())
             }
             _ if text.contains("No CA certificates") => {
                 format!("cannot {what} {place}: no CA certificates found; install ca-certificates or set SSL_CERT_FILE")
             }
             _ if text.contains("169.254.169.254") => format!(
-                "cannot {what} {place}: there are no credentials in the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY), and no \
-                 instance role is available"
+                "cannot {what} {place}: there are no credentials in the environment ({}), and no instance role is available",
+                provider.credentials()
             ),
             _ if response == text && text.contains("HTTP error") => {
                 format!("cannot {what} {place}: the store cannot be reached: {}", reason(error))
@@ -57,14 +75,18 @@ impl fmt::Display for StoreError {
 
 impl Error for StoreError {}
 
-/// The code and message of an S3 error response, or the whole text if it contains none.
+pub(crate) fn is_bucket_missing(response: &str) -> bool {
+    response.contains("NoSuchBucket") || response.contains("ContainerNotFound")
+}
+
+/// The code and message of an XML error response, or the whole text if it contains none.
 fn answer(text: &str) -> String {
     let between = |tag: &str| {
         let (_, rest) = text.split_once(&format!("<{tag}>"))?;
         rest.split_once(&format!("</{tag}>")).map(|(inner, _)| inner)
     };
     match (between("Code"), between("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
+        (Some(code), Some(message)) => format!("{code}: {}", message.lines().next().unwrap_or_default()),
         (Some(code), None) => code.to_owned(),
         _ => text.to_owned(),
     }
@@ -97,6 +119,11 @@ mod tests {
 
     fn refused(text: &str) -> object_store::Error {
         object_store::Error::PermissionDenied { path: "p".into(), source: text.into() }
+    }
+
+    #[test]
+    fn signatures_in_urls_are_redacted() {
+        assert_eq!(StoreError::new("GET https://a/b?sig=c%2Bd&sp=r (?sig=e)").to_string(), "GET https://a/b?sig=***&sp=r (?sig=***)");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A blocking client for S3-compatible object stores: write, read, list, delete, and a [`Lease`] for mutual exclusion.
+//! A blocking client for S3, Google Cloud Storage and Azure Blob Storage: write, read, list, delete, and a [`Lease`] for exclusion.
 //!
 //! A [`Bucket`] is one prefix of one bucket. Writes are atomic; large objects use multipart upload. Transient failures are retried for up
 //! to [`RETRY_FOR`]. Credentials come from the environment and never appear in error messages.
@@ -19,13 +19,12 @@ pub use lock::Lease;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::runtime::Runtime;
 
 /// How long a failing request is retried.
@@ -38,7 +37,8 @@ pub struct Bucket {
 }
 
 struct Inner {
-    store: AmazonS3,
+    store: Box<dyn ObjectStore>,
+    provider: config::Provider,
     bucket: String,
     prefix: Path,
     runtime: Runtime,
@@ -55,7 +55,8 @@ pub struct Object {
 
 impl Bucket {
     /// Opens `s3://BUCKET/PREFIX`, configured by `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT_URL` and the
-    /// other `AWS_*` variables that `object_store` supports. Sends no request.
+    /// other `AWS_*` variables that `object_store` supports. `gs://` and `az://` addresses use the `GOOGLE_*` and
+    /// `AZURE_*` variables. Sends no request.
     ///
     /// # Errors
     /// If the address or a variable is invalid.
@@ -69,17 +70,23 @@ impl Bucket {
     /// # Errors
     /// If the store is unreachable, denies access or has no such bucket.
     pub fn list(&self) -> Result<Vec<Object>, StoreError> {
+        Ok(self.list_with_times()?.into_iter().map(|(object, _)| object).collect())
+    }
+
+    /// Like [`Bucket::list`], with the time of each object's last write on the store's clock.
+    #[doc(hidden)]
+    pub fn list_with_times(&self) -> Result<Vec<(Object, SystemTime)>, StoreError> {
         let Inner { store, prefix, runtime, .. } = &*self.inner;
         let listed = runtime.block_on(store.list(Some(prefix)).try_collect::<Vec<_>>());
         let listed = listed.map_err(|error| self.error("list", "", &error))?;
-        let mut objects: Vec<Object> = listed
+        let mut objects: Vec<(Object, SystemTime)> = listed
             .into_iter()
             .filter_map(|meta| {
                 let parts: Vec<String> = meta.location.prefix_match(prefix)?.map(|part| part.as_ref().to_owned()).collect();
-                Some(Object { name: parts.join("/"), bytes: meta.size })
+                Some((Object { name: parts.join("/"), bytes: meta.size }, meta.last_modified.into()))
             })
             .collect();
-        objects.sort_by(|one, other| one.name.cmp(&other.name));
+        objects.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
         Ok(objects)
     }
 
@@ -138,17 +145,17 @@ impl Bucket {
     }
 }
 
-/// Formats the `s3://` address.
+/// Formats the address.
 impl fmt::Display for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "s3://{}", self.inner.bucket)?;
+        write!(f, "{}://{}", self.inner.provider.scheme(), self.inner.bucket)?;
         if self.inner.prefix.as_ref().is_empty() { Ok(()) } else { write!(f, "/{}", self.inner.prefix) }
     }
 }
 
 /// Whether the error means a missing object, as opposed to a missing bucket.
 fn is_absent(error: &object_store::Error) -> bool {
-    matches!(error, object_store::Error::NotFound { .. }) && !error.to_string().contains("NoSuchBucket")
+    matches!(error, object_store::Error::NotFound { .. }) && !error::is_bucket_missing(&error.to_string())
 }
 
 /// A streaming download.

@@ -3,7 +3,7 @@
 //! Clocks are never compared across machines. A contender polls the object, and takes it over with a conditional write if it does not
 //! change for [`DEAD_AFTER`]. The owner confirms the lease before each step that needs exclusivity.
 //!
-//! The store must support `If-None-Match` and `If-Match`. [`Lease::is_exclusive`] reports whether it does.
+//! The store must support conditional writes. [`Lease::is_exclusive`] reports whether it does.
 
 use super::{Bucket, StoreError, is_absent};
 use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion};
@@ -99,8 +99,8 @@ enum Put {
     Taken,
 }
 
-/// The contents and ETag of the lock object.
-type Found = (String, Option<String>);
+/// The contents and version of the lock object.
+type Found = (String, UpdateVersion);
 
 impl Held {
     fn is_ours(&self, (contents, _): &Found) -> bool {
@@ -137,7 +137,7 @@ impl Held {
         let inner = &self.bucket.inner;
         let got = inner.runtime.block_on(async {
             let got: GetResult = inner.store.get(&self.bucket.path(&self.name)).await?;
-            let version = got.meta.e_tag.clone();
+            let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
             Ok((String::from_utf8_lossy(&got.bytes().await?).into_owned(), version))
         });
         match got {
@@ -163,7 +163,7 @@ impl Held {
             }
             thread::sleep(WATCH_EVERY);
         }
-        claim(PutMode::Update(UpdateVersion { e_tag: seen.and_then(|(_, version)| version), version: None }))
+        claim(seen.map_or(PutMode::Create, |(_, version)| PutMode::Update(version)))
     }
 
     /// Rewrites the lock object if we still own it.
@@ -172,7 +172,7 @@ impl Held {
         match self.found()? {
             Some(found) if self.is_ours(&found) => {
                 // The renewal thread may write between these two requests; `claim` accepts that.
-                let put = self.claim(PutMode::Update(UpdateVersion { e_tag: found.1, version: None }))?;
+                let put = self.claim(PutMode::Update(found.1))?;
                 if put == Put::Done { Ok(()) } else { Err(lost()) }
             }
             _ if self.exclusive => Err(lost()),

@@ -87,7 +87,7 @@ spec:
                   type: object
                   required: [to, schedule]
                   properties:
-                    to: &store {type: string, maxLength: 1024, pattern: "^(s3://|/).+"}
+                    to: &store {type: string, maxLength: 1024, pattern: "^((s3|gs|az)://|/).+"}
                     schedule: {type: string, maxLength: 128, description: A cron expression in UTC.}
                     keep: {type: integer, default: 7, minimum: 1, maximum: 10000}
                 restore:

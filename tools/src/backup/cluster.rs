@@ -105,13 +105,18 @@ impl Manifest {
                 return Err(ToolError::new(format!("the backup of group '{group}' started too long after the restore point; try again")));
             }
         }
-        let (id, json) = (timestamp::name(now_ms()), serde_json::to_vec(self).expect("plain data"));
-        let failed = ToolError::step(format!("cannot write to {address}"));
-        Store::open(address)?.write(&format!("cluster/{id}.json"), json.len() as u64, |into| into.write_all(&json).map_err(failed))?;
-        Ok(id)
+        let id = timestamp::name(now_ms());
+        self.put(&Store::open(address)?, &id).map(|()| id)
     }
 
-    fn check(&self, address: &str) -> Result<(), ToolError> {
+    pub(super) fn put(&self, store: &Store, id: &str) -> Result<(), ToolError> {
+        let (name, json) = (format!("cluster/{id}.json"), serde_json::to_vec(self).expect("plain data"));
+        let failed = ToolError::step(format!("cannot write {}", store.place(&name)));
+        store.write(&name, json.len() as u64, |into| into.write_all(&json).map_err(failed))
+    }
+
+    /// Fails unless the store at `address` has all of its parts.
+    pub(super) fn check(&self, address: &str) -> Result<(), ToolError> {
         for (group, id) in &self.groups {
             check_name(group).map_err(ToolError::new)?;
             if catalogs(&Store::open(&group_store(address, group))?)?.iter().all(|catalog| catalog.id != *id) {

@@ -1,9 +1,10 @@
-//! `corewheel backup`: creates, lists, verifies and prunes backups of a data directory.
+//! `corewheel backup`: creates, lists, verifies, copies and prunes backups of a data directory.
 
 pub mod archive;
 pub(crate) mod catalog;
 pub mod cluster;
 pub(crate) mod collect;
+mod copy;
 pub(crate) mod dir_store;
 pub(crate) mod history;
 pub(crate) mod object;
@@ -48,9 +49,14 @@ const EXAMPLES: &str = "Examples:
   corewheel backup verify --from /mnt/backups
   corewheel backup prune --from /mnt/backups --keep 7d
   corewheel backup create --dir /var/lib/corewheel --to s3://bucket/prefix
+  corewheel backup copy --from s3://bucket/prefix --to gs://bucket/prefix
 
-A store is a directory or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other providers,
-AWS_ENDPOINT_URL. An interrupted backup is ignored, and the next backup removes its files.";
+A store is a directory, or one of these, configured by the environment:
+  s3://BUCKET/PREFIX     AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other providers, AWS_ENDPOINT_URL
+  gs://BUCKET/PREFIX     GOOGLE_APPLICATION_CREDENTIALS
+  az://CONTAINER/PREFIX  AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY
+
+An interrupted backup is ignored, and the next backup removes its files.";
 
 #[derive(Subcommand)]
 enum What {
@@ -59,7 +65,7 @@ enum What {
         /// Data directory (the server's --dir).
         #[arg(long, value_name = "PATH")]
         dir: PathBuf,
-        /// Destination: a directory (created if missing) or s3://BUCKET/PREFIX.
+        /// Destination: a directory (created if missing), or an s3://, gs:// or az:// address.
         #[arg(long, value_name = "STORE")]
         to: String,
         /// Copy all files, including those already in earlier backups.
@@ -71,7 +77,7 @@ enum What {
     },
     /// List backups.
     List {
-        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        /// Backup store: a directory, or an s3://, gs:// or az:// address.
         #[arg(long, value_name = "STORE")]
         from: String,
         /// Print one line of JSON per backup.
@@ -80,7 +86,7 @@ enum What {
     },
     /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start would.
     Verify {
-        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        /// Backup store: a directory, or an s3://, gs:// or az:// address.
         #[arg(long, value_name = "STORE")]
         from: String,
         /// Verify only this backup.
@@ -96,9 +102,18 @@ enum What {
         #[arg(long)]
         json: bool,
     },
+    /// Copy the backups that a second store lacks, verifying their checksums. No backup is deleted.
+    Copy {
+        /// The store to read.
+        #[arg(long, value_name = "STORE")]
+        from: String,
+        /// The second store. A directory is created if it is missing.
+        #[arg(long, value_name = "STORE")]
+        to: String,
+    },
     /// Delete old backups. The newest backup of each data directory is always kept.
     Prune {
-        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        /// Backup store: a directory, or an s3://, gs:// or az:// address.
         #[arg(long, value_name = "STORE")]
         from: String,
         /// Number of backups to keep per data directory, or their maximum age: 30, 7d, 12h.
@@ -117,6 +132,7 @@ pub fn run(options: BackupOptions) -> ExitCode {
         What::Verify { from, backup, checksums_only, encryption_key_file, json } => read_given_keys(encryption_key_file.as_deref())
             .map_err(|error| ToolError::usage(error.to_string()))
             .and_then(|keys| verify(&from, backup.as_deref(), (!checksums_only).then_some(&keys), json)),
+        What::Copy { from, to } => copy::copy(&from, &to),
         What::Prune { from, keep } => prune(&from, keep),
     };
     match done {

@@ -98,6 +98,17 @@ pub(crate) fn unpack(
     Ok(())
 }
 
+/// Copies an object to another store. A damaged one does not appear there.
+pub(crate) fn transfer(from: &Store, to: &Store, name: &str, kept: &Kept) -> Result<(), ToolError> {
+    let mut stored = Measured::new(from.read(name)?.take(kept.stored_bytes.saturating_add(1)));
+    to.write(name, kept.stored_bytes.saturating_add(1), |into| {
+        io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, &mut stored), into)
+            .map_err(ToolError::step(format!("cannot copy {name}")))?;
+        let is_intact = (stored.bytes, stored.crc) == (kept.stored_bytes, kept.stored_crc32c);
+        if is_intact { Ok(()) } else { Err(ToolError::new(format!("{} is damaged: checksum mismatch", from.place(name)))) }
+    })
+}
+
 /// Opens the longer copy, `FILE-BYTES.zst`, with which an archiving server has replaced an object since its catalog was read.
 fn read_grown(store: &Store, name: &str, kept: &Kept) -> Option<Box<dyn Read>> {
     let file = name.strip_suffix(&format!("{}.zst", kept.bytes)).filter(|file| file.ends_with('-'))?;

@@ -42,7 +42,7 @@ const UNFINISHED: &str = "restoring";
 #[derive(Args, Clone)]
 #[command(after_help = EXAMPLES)]
 pub struct RestoreOptions {
-    /// Backup store: a directory or s3://BUCKET/PREFIX.
+    /// Backup store: a directory, or an s3://, gs:// or az:// address.
     #[arg(long, value_name = "STORE")]
     from: String,
     /// Data directory to create. It must be empty or absent.

@@ -1,4 +1,4 @@
-//! The backup store: a directory or an S3 prefix. Objects have names like `a/b/c` and are written atomically and durably.
+//! The backup store: a directory or a prefix of a bucket. Objects have names like `a/b/c` and are written atomically and durably.
 
 use super::dir_store::DirStore;
 use crate::ToolError;
@@ -7,9 +7,6 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(60);
-
-/// The scheme of an S3 address.
-const S3: &str = "s3://";
 
 /// The lock that any writer to the store must hold.
 pub(crate) const LOCK: &str = "lock";
@@ -74,13 +71,15 @@ impl Store {
         let place = match address.split_once("://") {
             None => Place::Folder(folder(address)?),
             #[cfg(feature = "s3")]
-            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|error| ToolError::usage(error.to_string()))?),
+            Some(("s3" | "gs" | "az", _)) => {
+                Place::Bucket(objects::Bucket::open(address).map_err(|error| ToolError::usage(error.to_string()))?)
+            }
             #[cfg(not(feature = "s3"))]
-            Some(("s3", _)) => {
-                return Err(ToolError::usage("this build has no S3 support: enable the `s3` feature or use a directory"));
+            Some(("s3" | "gs" | "az", _)) => {
+                return Err(ToolError::usage("this build has no support for object stores: enable the `s3` feature or use a directory"));
             }
             Some((scheme, _)) => {
-                return Err(ToolError::usage(format!("unsupported store {scheme}://: expected a directory or {S3}BUCKET/PREFIX")));
+                return Err(ToolError::usage(format!("unsupported store {scheme}://: expected a directory, s3://, gs:// or az://")));
             }
         };
         Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
@@ -182,7 +181,7 @@ mod tests {
     #[test]
     fn invalid_store_addresses_are_rejected() {
         let text = |address: &str| Store::make(address).map(|_| ()).unwrap_err().to_string();
-        assert!(text("gs://bucket/path").contains("unsupported store gs://: expected a directory or s3://BUCKET/PREFIX"));
+        assert!(text("ftp://bucket/path").contains("unsupported store ftp://: expected a directory, s3://, gs:// or az://"));
         assert!(text("s3:///path").contains("s3://"));
         assert!(Store::open("/nonexistent/of/course").is_err());
     }
