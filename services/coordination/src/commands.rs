@@ -1,9 +1,10 @@
 //! The command table.
 
+use crate::import::unless_running;
 use crate::kv::{Delete, Get, Operation, Put};
 use crate::range::Range;
 use crate::txn::Txn;
-use crate::{admin, counter, lease, lock, txn, watch};
+use crate::{admin, counter, import, lease, lock, txn, watch};
 use store::{Command, first_key_read, first_key_written};
 
 const LOG: &str = "O(log N)";
@@ -18,12 +19,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns a versioned key with its revisions and lease.",
         LOG,
     ),
-    Command::write("kv.put", -3, |ctx, args| Put::handle(ctx, args))
+    Command::write("kv.put", -3, |ctx, args| unless_running(ctx, args, Put::handle))
         .prefetches_keys()
         .checks_keys_with("LEASE")
         .keys(|args, accesses| Put::find_keys(args, accesses))
         .docs("key:string value [LEASE id:integer] [PREV] [KEEPVALUE] [KEEPLEASE]", "Writes a versioned key.", LOG),
-    Command::write("kv.del", -2, |ctx, args| Delete::handle(ctx, args))
+    Command::write("kv.del", -2, |ctx, args| unless_running(ctx, args, Delete::handle))
         .prefetches_keys()
         .keys(|args, accesses| Delete::find_keys(args, accesses))
         .allow_oom()
@@ -38,7 +39,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns a range of versioned keys at a retained revision.",
         SCAN,
     ),
-    Command::write("kv.txn", -1, txn::execute)
+    Command::write("kv.txn", -1, |ctx, args| unless_running(ctx, args, txn::execute))
         .prefetches_keys()
         .checks_keys_with("LEASE")
         .allocation(txn::allocation)
@@ -59,11 +60,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns the retained versions of a key.",
         "O(log N + M) for M versions",
     ),
-    Command::write("kv.incr", -2, counter::increment).prefetches_keys().keys(first_key_written).docs(
-        "key:string [BY increment] [MIN min:integer] [MAX max:integer] [TTL milliseconds]",
-        "Adds to a versioned counter unless the result is out of bounds.",
-        LOG,
-    ),
+    Command::write("kv.incr", -2, |ctx, args| unless_running(ctx, args, counter::increment))
+        .prefetches_keys()
+        .keys(first_key_written)
+        .docs(
+            "key:string [BY increment] [MIN min:integer] [MAX max:integer] [TTL milliseconds]",
+            "Adds to a versioned counter unless the result is out of bounds.",
+            LOG,
+        ),
     Command::write("kv.compact", 2, admin::compact).keys(admin::all_keys_written).allow_oom().docs(
         "revision:integer",
         "Discards the history before a revision.",
@@ -74,10 +78,24 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Sets how much history automatic compaction keeps.",
         "O(1)",
     ),
+    Command::write("kv.import", -2, import::control).keys(admin::all_keys_written).allow_oom().docs(
+        "(BEGIN source:string | LOADED | END | ABORT)",
+        "Begins, ends or discards an import from etcd.",
+        "O(1)",
+    ),
+    Command::write("kv.ingest", -3, import::ingest).keys(admin::all_keys_written).docs(
+        "(LOAD | APPLY | LEASE) number:integer [change:string...]",
+        "Writes keys or a lease of an import from etcd.",
+        "O(M log N) for M changes",
+    ),
     Command::read("kv.status", 1, admin::status).docs("", "Returns the revision and size of the namespace's versioned keys.", LOG),
-    Command::write("lease.grant", -2, lease::grant).docs("milliseconds [ID id:integer]", "Creates a lease with a time to live.", LOG),
+    Command::write("lease.grant", -2, |ctx, args| unless_running(ctx, args, lease::grant)).docs(
+        "milliseconds [ID id:integer]",
+        "Creates a lease with a time to live.",
+        LOG,
+    ),
     Command::write("lease.renew", 2, lease::renew).allow_oom().docs("id:integer", "Restarts a lease's time to live.", LOG),
-    Command::write("lease.revoke", 2, lease::revoke).checks_keys().allow_oom().docs(
+    Command::write("lease.revoke", 2, |ctx, args| unless_running(ctx, args, lease::revoke)).checks_keys().allow_oom().docs(
         "id:integer",
         "Ends a lease and deletes its keys in one revision.",
         SCAN,
@@ -88,13 +106,13 @@ pub(crate) const COMMANDS: &[Command] = &[
         SCAN,
     ),
     Command::read("lease.list", -1, lease::list).docs("[AFTER id:integer]", "Returns a page of lease IDs.", "O(log N + M) for M leases"),
-    Command::write("lock.acquire", -3, lock::acquire)
+    Command::write("lock.acquire", -3, |ctx, args| unless_running(ctx, args, lock::acquire))
         .checks_keys()
         .keys(lock::queue_written)
         .blocking()
         .on_cancel(lock::cancel_acquire)
         .docs("name lease:integer [BLOCK milliseconds] [STAY]", "Acquires a fair lock and returns its fencing token.", QUEUE),
-    Command::write("lock.release", 3, lock::release).keys(lock::queue_written).allow_oom().docs(
+    Command::write("lock.release", 3, |ctx, args| unless_running(ctx, args, lock::release)).keys(lock::queue_written).allow_oom().docs(
         "name lease:integer",
         "Releases a lock or leaves its queue.",
         LOG,
@@ -104,18 +122,17 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns a lock's holder and waiters, in order.",
         QUEUE,
     ),
-    Command::write("election.campaign", -4, lock::campaign)
+    Command::write("election.campaign", -4, |ctx, args| unless_running(ctx, args, lock::campaign))
         .checks_keys()
         .keys(lock::queue_written)
         .blocking()
         .on_cancel(lock::cancel_campaign)
         .docs("name lease:integer value [BLOCK milliseconds] [STAY]", "Runs for leader and returns a fencing token once elected.", QUEUE),
-    Command::write("election.proclaim", 4, lock::proclaim).checks_keys().keys(lock::queue_written).docs(
-        "name lease:integer value",
-        "Changes the leader's value without a new election.",
-        QUEUE,
-    ),
-    Command::write("election.resign", 3, lock::release).keys(lock::queue_written).allow_oom().docs(
+    Command::write("election.proclaim", 4, |ctx, args| unless_running(ctx, args, lock::proclaim))
+        .checks_keys()
+        .keys(lock::queue_written)
+        .docs("name lease:integer value", "Changes the leader's value without a new election.", QUEUE),
+    Command::write("election.resign", 3, |ctx, args| unless_running(ctx, args, lock::release)).keys(lock::queue_written).allow_oom().docs(
         "name lease:integer",
         "Gives up leadership or candidacy.",
         LOG,

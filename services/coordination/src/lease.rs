@@ -79,7 +79,11 @@ pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
 /// The deadline hook.
 pub(crate) fn expire(ctx: &mut Context<'_>, deadline: &[u8]) -> Result<()> {
     let id = trailing_id(deadline);
-    let extended = extended_expiry(ctx, id, ttl_ms(ctx, id).unwrap_or(0))?;
+    let ttl_ms = ttl_ms(ctx, id).unwrap_or(0);
+    if crate::import::is_running(ctx) {
+        return ctx.set_deadline(deadline, expiry(ctx.now(), ttl_ms));
+    }
+    let extended = extended_expiry(ctx, id, ttl_ms)?;
     match [extended - extended % DEADLINE_STEP_MS, extended].into_iter().find(|at| *at > ctx.now()) {
         Some(at) => ctx.set_deadline(deadline, at),
         None => remove(ctx, id).map(drop),
@@ -116,6 +120,17 @@ pub(crate) fn create(ctx: &mut Context<'_>, id: i64, ttl_ms: u64) -> Result<i64>
     ctx.put_row(&lease_row(id), &record::encode(&Lease { ttl_ms, bytes: 0 }))?;
     ctx.set_deadline(&id.to_be_bytes(), expiry(ctx.now(), ttl_ms))?;
     Ok(id)
+}
+
+/// Creates another system's lease unless it exists. Without a TTL, removes it unless it has keys. Returns whether it exists.
+pub(crate) fn import(ctx: &mut Context<'_>, id: i64, ttl_ms: Option<u64>) -> Result<bool> {
+    match ttl_ms {
+        _ if id == 0 => return Err(Error::syntax("the lease ID is zero")),
+        Some(ttl_ms) if ctx.row(&lease_row(id)).is_none() => _ = create(ctx, id, ttl_ms)?,
+        None if attached(ctx, id)?.next().is_none() => _ = remove(ctx, id)?,
+        _ => {}
+    }
+    Ok(ctx.row(&lease_row(id)).is_some())
 }
 
 /// IDs follow the clock, so that they are not reused even if the data is lost. They fit a JavaScript number.

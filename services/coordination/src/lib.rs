@@ -9,6 +9,7 @@ mod compare;
 mod counter;
 mod deletion;
 mod erase;
+mod import;
 mod kv;
 mod lease;
 mod lock;

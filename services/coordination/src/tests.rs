@@ -1,5 +1,6 @@
 //! The commands, run on the in-memory harness.
 
+mod import;
 mod large;
 
 use crate::SERVICE;

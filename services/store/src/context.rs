@@ -1,5 +1,6 @@
 //! What a service sees while one of its handlers runs.
 
+mod load;
 mod renewals;
 
 pub(crate) use renewals::Renewals;

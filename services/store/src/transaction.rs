@@ -42,6 +42,12 @@ pub(crate) enum Op<'a> {
         revision: Revision,
         now: u64,
     },
+    /// See [`crate::Context::start_at`].
+    StartAt(Revision),
+    /// See [`crate::Context::load`].
+    Load(Entry<'a>),
+    /// See [`crate::Context::unload`].
+    Unload(&'a [u8]),
 }
 
 impl<'a> Op<'a> {
@@ -66,6 +72,11 @@ impl<'a> Op<'a> {
             Op::DeleteRows(first, last) => put(33, &[first, last], &[]),
             Op::EndRevision => put(11, &[], &[]),
             Op::DeleteAt { key, revision, now } => put(20, &[key], &[revision, now]),
+            Op::StartAt(revision) => put(34, &[], &[revision]),
+            Op::Load(Entry { key, value, create_revision, mod_revision, version, tag }) => {
+                put(35, &[key, value], &[create_revision, mod_revision, version, tag as u64]);
+            }
+            Op::Unload(key) => put(36, &[key], &[]),
         }
     }
 
@@ -88,6 +99,16 @@ impl<'a> Op<'a> {
             20 => Op::DeleteAt { key: take_bytes(input, KEY_BYTES_MAX)?, revision: take_number(input)?, now: take_number(input)? },
             32 => Op::Forget(take_bytes(input, KEY_BYTES_MAX)?),
             33 => Op::DeleteRows(take_bytes(input, ROW_KEY_BYTES_MAX)?, take_bytes(input, ROW_KEY_BYTES_MAX)?),
+            34 => Op::StartAt(take_number(input).filter(|revision| *revision < i64::MAX as u64)?),
+            35 => Op::Load(Entry {
+                key: take_bytes(input, KEY_BYTES_MAX)?,
+                value: take_bytes(input, VALUE_BYTES_MAX)?,
+                create_revision: take_number(input)?,
+                mod_revision: take_number(input)?,
+                version: take_number(input)?,
+                tag: take_number(input)? as i64,
+            }),
+            36 => Op::Unload(take_bytes(input, KEY_BYTES_MAX)?),
             _ => return None,
         })
     }
@@ -115,6 +136,7 @@ pub(crate) fn prefetch(mut effects: &[u8], prefetch: &mut Prefetch<'_>) {
     while let Some(op) = Op::decode(&mut effects) {
         match op {
             Op::Put { key, .. } | Op::Delete(key) | Op::DeleteAt { key, .. } => prefetch.key(key),
+            Op::Load(Entry { key, .. }) | Op::Unload(key) => prefetch.key(key),
             Op::PutRow(key, _) | Op::DeleteRow(key) | Op::DeleteRows(key, _) => prefetch.row(key),
             _ => {}
         }
@@ -166,6 +188,13 @@ impl<'a> Transaction<'a> {
             Op::Put { key, value, tag } => _ = self.put(key, value, tag, &[]),
             Op::Delete(key) => self.write_version(key, None),
             Op::DeleteAt { key, revision, now } => self.delete_at(key, revision, now),
+            Op::StartAt(revision) => {
+                let header = &mut self.store.header;
+                header.revision = header.revision.max(revision);
+                header.compacted = header.revision;
+            }
+            Op::Load(entry) => _ = self.set(Table::Current, entry.key.to_vec(), Some(&entry.encode())),
+            Op::Unload(key) => _ = self.set(Table::Current, key.to_vec(), None),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
             Op::DeleteRows(first, last) => self.store.tables[Table::Rows as usize].remove_range(first, last),

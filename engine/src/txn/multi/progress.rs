@@ -294,6 +294,9 @@ impl<K: Kernel> Core<K> {
         for publication in std::mem::take(&mut progress.scope.publications) {
             self.with_pubsub(|pubsub| pubsub.publish_after(progress.until, publication));
         }
+        if !progress.scope.metrics.is_empty() {
+            self.shared.custom_metrics.record(progress.scope.metrics.drain(..));
+        }
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
         Pause::Done
     }

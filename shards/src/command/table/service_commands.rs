@@ -9,13 +9,25 @@ use services::SERVICES;
 use store::{FeatureLevel, Scope};
 
 /// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how long history is kept.
-const DANGEROUS: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.flush", "sql.destroy"];
+const DANGEROUS: &[&str] = &[
+    "job.drop",
+    "job.purge",
+    "kv.compact",
+    "kv.import",
+    "kv.ingest",
+    "kv.retention",
+    "sm.compact",
+    "sm.config",
+    "sm.flush",
+    "sql.destroy",
+];
 
 /// The commands that the audit log records.
-const AUDITED: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.define", "sm.flush"];
+const AUDITED: &[&str] =
+    &["job.drop", "job.purge", "kv.compact", "kv.import", "kv.retention", "sm.compact", "sm.config", "sm.define", "sm.flush"];
 
 /// The writes that the release of level 3 does not have.
-const LEVEL_4: &[&str] = &["sql.clock", "sql.finish", "sql.prepare", "sql.resolve", "sql.stores", "sql.sweep"];
+const LEVEL_4: &[&str] = &["kv.import", "kv.ingest", "sql.clock", "sql.finish", "sql.prepare", "sql.resolve", "sql.stores", "sql.sweep"];
 
 const COUNT: usize = {
     let (mut count, mut service) = (0, 0);
