@@ -9,7 +9,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.etcd import process, standalone
+from judge.etcd import Etcd, process, replicated, standalone
+from judge.replica_set import wait_for
 
 
 def etcdctl(arguments: str, stdin: str = "", *, fails: bool = False) -> str:
@@ -53,6 +54,54 @@ def check_locks(port: int) -> None:
         assert read_lines(observer, 2).endswith(" me")
 
 
+def check_accounts(etcd: Etcd) -> None:
+    assert "root user does not exist" in etcdctl("auth enable", fails=True)
+    for command in ("user add root:r", "user add app:a", "role add root", "role add reader", "user grant-role app reader"):
+        etcdctl(command)
+    assert "already exists" in etcdctl("user add app:other", fails=True) and "not found" in etcdctl("user grant-role app x", fails=True)
+    etcdctl("role grant-permission reader read /a/ --prefix")
+    etcdctl("role grant-permission reader readwrite /b*")
+    assert "one key or for a prefix" in etcdctl("role grant-permission reader read a c", fails=True)
+    assert etcdctl("role get reader") == "Role reader KV Read: [/a/, /a0) (prefix /a/) /b* KV Write: /b*"
+    # etcdctl 3.4 has no `auth status`.
+    assert not etcd.call("auth/status").get("enabled")
+    etcdctl("auth enable")
+    wait_for("authentication", lambda: etcd.call("auth/status").get("enabled"))
+    assert "user name is empty" in etcdctl("get /a/1", fails=True)
+    os.environ["ETCDCTL_USER"] = "root:r"
+    assert etcdctl("user list") == "app default root" and etcdctl("user get root") == "User: root Roles: root"
+    assert {"reader", "root"} <= set(etcdctl("role list").split()) and "invalid auth management" in etcdctl("user delete root", fails=True)
+    etcdctl("put /a/1 x")
+    etcdctl("user passwd app --interactive=false", "b\n")
+    os.environ["ETCDCTL_USER"] = "app:b"
+    assert etcdctl("get /a/ --prefix") == "/a/1 x" and etcdctl("put /b* 1") == "OK"
+    for command in ("put /a/1 y", "put /bc 1", "user list", "user grant-role app root", "auth disable", "endpoint hashkv", "defrag"):
+        assert "permission denied" in etcdctl(command, fails=True), command
+    os.environ["ETCDCTL_USER"] = "root:r"
+    etcdctl("role revoke-permission reader /b*")
+    assert etcdctl("role get reader") == "Role reader KV Read: [/a/, /a0) (prefix /a/) KV Write:"
+    etcdctl("role delete reader")
+    assert etcdctl("user get app") == "User: app Roles:" and "not granted" in etcdctl("user revoke-role app reader", fails=True)
+    etcdctl("user delete app")
+    etcdctl("auth disable")
+    del os.environ["ETCDCTL_USER"]
+
+
+def check_replica_set() -> None:
+    with replicated(os.environ["COREWHEEL"]) as cluster:
+        follower = Etcd(cluster.followers()[0].spare_port)
+        os.environ["ETCDCTL_ENDPOINTS"] = follower.url
+        check_accounts(follower)
+
+        def hashes(revision: int) -> set[int]:
+            return {each["HashKV"]["hash"] for each in json.loads(etcdctl(f"endpoint hashkv --cluster --rev {revision} -w json"))}
+
+        first, second = follower.put(b"/a/1", b"y"), follower.put(b"/a/1", b"y")
+        cluster.verify()
+        assert len(hashes(first)) == len(hashes(second)) == 1 and hashes(first) != hashes(second) == hashes(0)
+        assert etcdctl("defrag --cluster").count("Finished defragmenting") == 3
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         key, cert = f"{directory}/key", f"{directory}/cert"
@@ -69,10 +118,13 @@ def main() -> None:
             assert url in etcdctl("member list") and json.loads(etcdctl("endpoint health -w json"))[0]["health"]
             status = json.loads(etcdctl("endpoint status -w json"))[0]["Status"]
             assert status["leader"] == status["header"]["member_id"] and status["dbSize"] > 0, status
-            assert "Unimplemented" in etcdctl("user list", fails=True)
+            assert "Unimplemented" in etcdctl("member remove 1", fails=True)
+            assert "has a password" in etcdctl("auth disable", fails=True)
             del os.environ["ETCDCTL_CACERT"]
             os.environ["ETCDCTL_ENDPOINTS"] = etcd.url
             assert etcdctl("endpoint status --cluster").startswith(etcd.url)
+    del os.environ["ETCDCTL_USER"]
+    check_replica_set()
     print("etcdctl: passed")
 
 

@@ -1,5 +1,6 @@
 //! The etcd v3 API: gRPC and etcd's JSON gateway on one port, translated to the commands of the versioned store.
 
+mod accounts;
 mod auth;
 mod authority;
 mod concurrency;
@@ -7,7 +8,9 @@ mod error;
 mod json;
 mod leader;
 mod lease;
+mod maintenance;
 mod members;
+mod permissions;
 mod probes;
 mod token;
 mod transport;
@@ -100,7 +103,8 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
     if call.requires_leader {
         api.leader.require().await?;
     }
-    let store = || caller.map(|caller| api.stores.open(caller));
+    let store = |caller| api.stores.open(caller);
+    let accounts = |caller| accounts::Accounts::new(api.pool.clone(), caller);
 
     macro_rules! unary {
         ($request:pat => $handler:expr) => {{
@@ -112,28 +116,46 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         }};
     }
     match method.name() {
-        "Range" => unary!(request => store()?.range(request)),
-        "Put" => unary!(request => store()?.put(request)),
-        "DeleteRange" => unary!(request => store()?.delete(request)),
-        "Txn" => unary!(request => store()?.txn(request)),
-        "Compact" => unary!(request => store()?.compact(request)),
-        "Watch" => Ok(call.stream(store()?, |store, input, output| Box::pin(watch::serve(store, input, output)))),
-        "LeaseGrant" => unary!(request => lease::grant(store()?, request)),
-        "LeaseRevoke" => unary!(request => lease::revoke(store()?, request)),
-        "LeaseKeepAlive" => Ok(call.stream(store()?, |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
-        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store()?, request)),
-        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store()?)),
-        "Lock" => unary!(request => concurrency::lock(store()?, request)),
-        "Unlock" => unary!(request => concurrency::unlock(store()?, request)),
-        "Campaign" => unary!(request => concurrency::campaign(store()?, request)),
-        "Proclaim" => unary!(request => concurrency::proclaim(store()?, request)),
-        "Leader" => unary!(request => concurrency::leader(store()?, request)),
-        "Observe" => Ok(call.stream(store()?, |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
-        "Resign" => unary!(request => concurrency::resign(store()?, request)),
+        "Range" => unary!(request => store(caller?).range(request)),
+        "Put" => unary!(request => store(caller?).put(request)),
+        "DeleteRange" => unary!(request => store(caller?).delete(request)),
+        "Txn" => unary!(request => store(caller?).txn(request)),
+        "Compact" => unary!(request => store(caller?).compact(request)),
+        "Watch" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(watch::serve(store, input, output)))),
+        "LeaseGrant" => unary!(request => lease::grant(store(caller?), request)),
+        "LeaseRevoke" => unary!(request => lease::revoke(store(caller?), request)),
+        "LeaseKeepAlive" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
+        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store(caller?), request)),
+        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store(caller?))),
+        "Lock" => unary!(request => concurrency::lock(store(caller?), request)),
+        "Unlock" => unary!(request => concurrency::unlock(store(caller?), request)),
+        "Campaign" => unary!(request => concurrency::campaign(store(caller?), request)),
+        "Proclaim" => unary!(request => concurrency::proclaim(store(caller?), request)),
+        "Leader" => unary!(request => concurrency::leader(store(caller?), request)),
+        "Observe" => Ok(call.stream(store(caller?), |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
+        "Resign" => unary!(request => concurrency::resign(store(caller?), request)),
         "MemberList" => unary!(pb::MemberListRequest {} => api.members.list(&parts)),
-        "Status" => unary!(pb::StatusRequest {} => api.members.status(store()?)),
+        "Status" => unary!(pb::StatusRequest {} => api.members.status(store(caller?))),
         "Alarm" => unary!(request => api.members.alarms(request)),
         "Authenticate" => unary!(request => api.auth.authenticate(&parts, request)),
+        "Defragment" => unary!(pb::EmptyRequest {} => maintenance::defragment(&api.pool, caller?)),
+        "HashKV" => unary!(request => maintenance::hash(&api.pool, caller?, request)),
+        "AuthStatus" => unary!(pb::EmptyRequest {} => api.auth.status(&parts)),
+        "UserGet" => unary!(request => accounts(caller?).get_user(request)),
+        "UserList" => unary!(pb::EmptyRequest {} => accounts(caller?).list_users()),
+        "RoleGet" => unary!(request => accounts(caller?).get_role(request)),
+        "RoleList" => unary!(pb::EmptyRequest {} => accounts(caller?).list_roles()),
+        "AuthEnable" => unary!(pb::EmptyRequest {} => accounts(caller?).enable()),
+        "AuthDisable" => unary!(pb::EmptyRequest {} => accounts(caller?).disable()),
+        "UserAdd" => unary!(request => accounts(caller?).add_user(request)),
+        "UserDelete" => unary!(request => accounts(caller?).delete_user(request)),
+        "UserChangePassword" => unary!(request => accounts(caller?).change_password(request)),
+        "UserGrantRole" => unary!(request => accounts(caller?).grant_role(request)),
+        "UserRevokeRole" => unary!(request => accounts(caller?).revoke_role(request)),
+        "RoleAdd" => unary!(request => accounts(caller?).add_role(request)),
+        "RoleDelete" => unary!(request => accounts(caller?).delete_role(request)),
+        "RoleGrantPermission" => unary!(request => accounts(caller?).grant_permission(request)),
+        "RoleRevokePermission" => unary!(request => accounts(caller?).revoke_permission(request)),
         _ => Err(unimplemented()),
     }
 }

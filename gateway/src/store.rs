@@ -6,7 +6,8 @@ mod command;
 mod fanout;
 mod key_range;
 mod paging;
-pub(crate) mod pb;
+#[doc(hidden)]
+pub mod pb;
 mod reply;
 mod watch;
 

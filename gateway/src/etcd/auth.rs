@@ -40,6 +40,14 @@ impl Authenticator {
         caller_with(parts, proof)
     }
 
+    /// Authentication is enabled if a call without credentials is refused.
+    pub(super) async fn status(&self, parts: &Parts) -> Result<pb::AuthStatusResponse, Error> {
+        match self.pool.user_name(&caller_with(parts, Proof::None)?).await {
+            Err(error) if error.code() != "NOAUTH" => Err(error.into()),
+            outcome => Ok(pb::AuthStatusResponse { header: None, enabled: outcome.is_err() }),
+        }
+    }
+
     pub(super) async fn authenticate(&self, parts: &Parts, request: pb::AuthenticateRequest) -> Result<pb::AuthenticateResponse, Error> {
         let (user, password) = (request.name, Zeroizing::new(request.password));
         let caller = caller_with(parts, Proof::Password { user: user.clone(), password: password.clone() })?;

@@ -46,6 +46,7 @@ impl IntoStatus for PoolError {
             ("LEASEPROVIDED", _) => (Code::InvalidArgument, "etcdserver: lease is provided"),
             ("DUPLICATEKEY", _) => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
             ("TOOMANYOPS", _) => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
+            ("IMPORTING", _) => (Code::FailedPrecondition, "the keys are read-only until `corewheel import` finishes"),
             ("NOAUTH", _) => (Code::InvalidArgument, "etcdserver: user name is empty"),
             ("WRONGPASS", _) => (Code::Unauthenticated, INVALID_TOKEN),
             ("NOPERM", _) => (Code::PermissionDenied, "etcdserver: permission denied"),

@@ -86,7 +86,10 @@ impl Members {
             let host = member.client_address.rsplit_once(':').map_or(&*member.client_address, |(host, _)| host);
             pb::Member {
                 id: numeric_id(&member.id),
-                peer_ur_ls: vec![format!("tcp://{}", member.peer_address)],
+                peer_ur_ls: vec![match member.peer_address.strip_prefix("unix:/") {
+                    Some(path) => format!("unix:///{path}"),
+                    None => format!("tcp://{}", member.peer_address),
+                }],
                 client_ur_ls: member.ports.get("etcd").map(|port| format!("{scheme}://{host}:{port}")).into_iter().collect(),
                 is_learner: member.role == "learner",
                 name: member.client_address,

@@ -1,6 +1,6 @@
 //! The messages of `proto/etcd`. They are also the gateway's model of the store, so etcd calls need no second conversion.
 
-#![allow(unreachable_pub, dead_code, clippy::enum_variant_names, reason = "generated code")]
+#![allow(missing_docs, dead_code, clippy::enum_variant_names, reason = "generated code")]
 
 mod mvccpb {
     include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
@@ -15,7 +15,7 @@ mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-pub(crate) use {etcdserverpb::*, mvccpb::*, v3electionpb::*, v3lockpb::*};
+pub use {etcdserverpb::*, mvccpb::*, v3electionpb::*, v3lockpb::*};
 
 /// The encoded `FileDescriptorSet`.
 pub(crate) const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
@@ -31,11 +31,11 @@ pub(crate) fn revision(header: Option<ResponseHeader>) -> i64 {
 }
 
 impl Event {
-    pub(crate) fn key(&self) -> &[u8] {
+    pub fn key(&self) -> &[u8] {
         self.kv.as_ref().map_or(&[], |entry| &entry.key)
     }
 
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.kv.as_ref().map_or(0, |entry| entry.mod_revision)
     }
 }
