@@ -1,4 +1,4 @@
-"""kube-apiserver creates, lists and watches objects on a Corewheel replica set whose leader is killed."""
+"""kube-apiserver creates, lists and watches objects on a Corewheel replica set whose leader is killed, and moves in from etcd."""
 
 import contextlib
 import http.client
@@ -15,7 +15,8 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.etcd import Etcd, process, replicated
+from etcd import moving
+from judge.etcd import Etcd, process, reference, replicated
 from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, wait_for
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -43,12 +44,13 @@ class Kubernetes:
 
 
 @contextlib.contextmanager
-def apiserver(cluster: ReplicaSet) -> Iterator[Kubernetes]:
+def apiserver(cluster: ReplicaSet, *other_store: Etcd) -> Iterator[Kubernetes]:
+    endpoints = other_store or [Etcd(node.spare_port) for node in cluster.nodes]
     port = reserve_ports()
     request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:{LOOPBACK} -keyout key -out cert"
     subprocess.run(request.split(), cwd=cluster.root, check=True, capture_output=True)
     (cluster.root / "tokens").write_text("test,admin,1,system:masters\n")
-    command = f"""kube-apiserver --etcd-servers {",".join(Etcd(node.spare_port).url for node in cluster.nodes)}
+    command = f"""kube-apiserver --etcd-servers {",".join(endpoint.url for endpoint in endpoints)}
         --bind-address {LOOPBACK} --advertise-address {LOOPBACK} --endpoint-reconciler-type none --secure-port {port}
         --cert-dir . --tls-cert-file cert --tls-private-key-file key --token-auth-file tokens --authorization-mode RBAC
         --service-account-key-file key --service-account-signing-key-file key --service-account-issuer https://{LOOPBACK}:{port}
@@ -59,7 +61,28 @@ def apiserver(cluster: ReplicaSet) -> Iterator[Kubernetes]:
         yield kube
 
 
-def main() -> None:
+def objects_survive_the_move() -> None:
+    paths = [CONFIG_MAPS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles"]
+    with replicated(os.environ["COREWHEEL"]) as cluster, reference() as members:
+        [source], port = members.values(), cluster.nodes[0].port
+        with contextlib.ExitStack() as importing, apiserver(cluster, source) as kube:
+            for name in NAMES[:100]:
+                kube.create(name)
+            importing.enter_context(moving.following(source, port))
+            for name in NAMES[100:]:
+                kube.create(name)
+            kube.call("DELETE", f"{CONFIG_MAPS}/{NAMES[0]}")
+            before = [kube.call("GET", path)["items"] for path in paths]
+        moving.run(moving.command(source, port))
+        last = moving.current(source)
+        with apiserver(cluster) as kube:
+            assert [kube.call("GET", path)["items"] for path in paths] == before and len(before[0]) == len(NAMES) - 1
+            updated = kube.call("PUT", f"{CONFIG_MAPS}/{NAMES[1]}", before[0][0] | {"data": {"key": "value"}})
+            assert int(updated["metadata"]["resourceVersion"]) > last
+    print(f"kube-apiserver: {sum(map(len, before))} objects kept their UIDs and resource versions through the move")
+
+
+def a_watch_survives_a_failover() -> None:
     with replicated(os.environ["COREWHEEL"]) as cluster, apiserver(cluster) as kube, ThreadPoolExecutor(4) as writers:
         start = kube.call("GET", CONFIG_MAPS)["metadata"]["resourceVersion"]
         watch = kube.open("GET", f"{CONFIG_MAPS}?watch=1&resourceVersion={start}")
@@ -91,4 +114,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    a_watch_survives_a_failover()
+    objects_survive_the_move()

@@ -132,10 +132,17 @@ impl TlsConfig {
         self
     }
 
-    pub(crate) fn session(&self, host: &str) -> Result<ClientConnection, crate::Error> {
+    /// The configuration and the server name for a connection to `host`.
+    #[doc(hidden)]
+    pub fn for_host(&self, host: &str) -> std::io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
         let name = self.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name).map_err(|_| std::io::Error::other(format!("invalid TLS server name '{name}'")))?;
-        Ok(ClientConnection::new(self.config.clone(), name.to_owned())?)
+        Ok((self.config.clone(), name.to_owned()))
+    }
+
+    pub(crate) fn session(&self, host: &str) -> Result<ClientConnection, crate::Error> {
+        let (config, name) = self.for_host(host)?;
+        Ok(ClientConnection::new(config, name)?)
     }
 }
 

@@ -11,6 +11,7 @@
 extern crate client;
 
 pub mod backup;
+pub mod discovery;
 pub mod export;
 pub mod import;
 pub mod integrity;

@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
+mod etcd;
 mod expiry;
 pub(crate) mod files;
 pub(crate) mod pipeline;
@@ -43,14 +44,14 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Items between progress checks.
 const ITEMS_PER_CHECK: u32 = 256;
 
-/// Import data from a file or from a running Redis or Valkey server.
+/// Import data from a file or from a running Redis, Valkey or etcd server.
 ///
 /// Data is written through a client connection, so the target's durability setting applies. Run the same command again to resume an
 /// interrupted import.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportOptions {
-    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, or redis://HOST:PORT.
+    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, redis://HOST:PORT or etcd[s]://[USER@]HOST:PORT[,...].
     #[arg(value_name = "SOURCE")]
     source: OsString,
 
@@ -66,6 +67,10 @@ pub struct ImportOptions {
     #[arg(long)]
     pub(super) follow: bool,
 
+    /// The namespace that receives the keys of an etcd source [default: 0].
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+
     /// File containing the target's password (alternatively, set COREWHEEL_TO_PASSWORD).
     #[arg(long, value_name = "FILE")]
     to_password_file: Option<PathBuf>,
@@ -78,7 +83,7 @@ pub struct ImportOptions {
     #[arg(long, value_name = "FILE")]
     position: Option<PathBuf>,
 
-    /// Ignore the position file and start over.
+    /// Ignore the position file, or discard an unfinished import from etcd, and start over.
     #[arg(long)]
     pub(super) restart: bool,
 
@@ -107,6 +112,7 @@ const EXAMPLES: &str = "Examples:
   corewheel import /var/lib/redis/dump.rdb --to 127.0.0.1:6380
   corewheel import /var/lib/redis/appendonlydir --to 127.0.0.1:6380 --existing replace
   corewheel import redis://10.0.0.5:6379 --to 127.0.0.1:6380 --follow
+  corewheel import etcd://10.0.0.5:2379 --to 127.0.0.1:6380 --follow    # to cut over, run it again without --follow
 
 Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items were skipped (see the report);
 4 interrupted by a signal (run the same command to resume).";
@@ -114,13 +120,18 @@ Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finishe
 /// Runs `corewheel import`.
 pub fn run(options: ImportOptions) -> ExitCode {
     conclude(|stop| {
+        if let Some(source) = options.source.to_str().filter(|source| source.starts_with("etcd://") || source.starts_with("etcds://")) {
+            return etcd::run(&options, source, &stop);
+        } else if options.namespace.is_some() {
+            return Err(ToolError::usage("--namespace needs an etcd:// source; other sources name their own databases"));
+        }
         if let Some(address) = options.live_source() {
             let (address, tls) = options.server("SOURCE", address)?;
             let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
             return psync::run(&options, &address, password.as_ref(), tls.as_ref(), PositionFile::new(options.position.clone()), stop);
         }
         if options.follow {
-            return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port"));
+            return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port or etcd://host:port"));
         }
         let source = Path::new(&options.source);
         let parts = Parts::of(source)?;

@@ -111,7 +111,7 @@ enum Command {
     Tune(terminal::tune::TuneOptions),
     /// Benchmark Corewheel, Redis, Valkey or memcached.
     Bench(Box<loadgen::Options>),
-    /// Import data from a file or from a Redis or Valkey server.
+    /// Import data from a file or from a Redis, Valkey or etcd server.
     Import(Box<tools::import::ImportOptions>),
     /// Check a data directory for corruption without modifying it.
     #[command(after_help = CHECK_HELP)]
@@ -128,7 +128,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
-    /// Create, list, verify and prune backups.
+    /// Create, list, verify, copy and prune backups.
     Backup(tools::backup::BackupOptions),
     /// Restore a data directory from a backup, optionally to a point in time.
     Restore(tools::backup::restore::RestoreOptions),
@@ -269,6 +269,10 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
+    let peer_buckets = match tools::discovery::PeerBuckets::open(&config.settings) {
+        Ok(buckets) => buckets,
+        Err(why) => return complain(EXIT_USAGE, &why),
+    };
     let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
     let records = [("--audit-log", config.audit_log.clone()), ("--access-log", config.access_log.clone())];
     let started = if take_over {
@@ -302,6 +306,9 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
             return complain(EXIT_USAGE, &why);
         }
     };
+    if let Some(Err(error)) = shared.replica_set.handle().map(|handle| peer_buckets.start(handle)) {
+        tracing::error!(%error, "cannot start the discovery thread");
+    }
     cluster_backups::enable(&shared, &server.settings);
     daemon.started();
     if let (Some(_), Some(socket)) = (shared.replica_set.handle(), &server.settings.door)
