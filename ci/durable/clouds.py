@@ -119,7 +119,7 @@ class Clouds(unittest.TestCase):
         for store, variables, cause in [
             ("gs://absent", {}, "there is no bucket absent"),
             ("az://absent", {}, "there is no bucket absent"),
-            (f"az://{BUCKET}", {"AZURE_STORAGE_ACCOUNT_KEY": wrong_key}, "access denied"),
+            (f"az://{BUCKET}", {"AZURE_STORAGE_ACCOUNT_KEY": wrong_key}, "failed to authenticate"),
             (f"az://{BUCKET}", {"AZURE_ALLOW_HTTP": "false"}, "set AZURE_ALLOW_HTTP=true"),
             (f"gs://{BUCKET}", {"GOOGLE_READ_TIMEOUT": "soon"}, "invalid GOOGLE_READ_TIMEOUT"),
         ]:

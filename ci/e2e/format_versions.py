@@ -52,6 +52,16 @@ def json_documents_open(root: Path) -> None:
     check_directory(root / "plain", json.loads((root / "expected.json").read_text()), has_namespace=False)
 
 
+def plugins_and_imports_open(root: Path) -> None:
+    unpack("formats/v4-plugins.tar.xz", root)
+    with serve(root / "plain", 3) as server, server.client() as client:
+        run(server, "FCALL hit 1 key => 1; FCALL_RO seven 0 => 7; SELECT 1; KV.PUT key value => IMPORTING; KV.IMPORT END => 2")
+        leased = [b"/b", b"2", 3, 3, 1, 77]
+        for database, entries in enumerate([[[b"/a", b"3", 2, 4, 2, 0], leased], [leased, [b"/c", b"4", 5, 5, 1, 0]]]):
+            client.call("SELECT", database)
+            assert client.call("KV.RANGE", "/", "TO", "0")[3] == entries
+
+
 def incremental_snapshots_open(root: Path) -> None:
     unpack("formats/v5.tar.xz", root)
     expected = json.loads((root / "expected.json").read_text())
@@ -89,7 +99,8 @@ def a_later_version_is_refused(root: Path) -> None:
 
 
 def main() -> None:
-    for case in (later_versions_open, json_documents_open, incremental_snapshots_open, version_1_is_upgraded, a_later_version_is_refused):
+    fixtures = (later_versions_open, json_documents_open, plugins_and_imports_open, incremental_snapshots_open)
+    for case in (*fixtures, version_1_is_upgraded, a_later_version_is_refused):
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__)
