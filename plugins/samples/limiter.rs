@@ -4,19 +4,22 @@
 //! rustup target add wasm32-unknown-unknown
 //! rustc --edition 2024 --target wasm32-unknown-unknown --crate-type cdylib -O -C lto -C strip=symbols limiter.rs
 //! ```
+//!
+//! The module's allocator is interpreted like the rest of it, so these functions keep their data on the stack.
+
+use host::Buffer;
 
 /// `FCALL allow 1 KEY LIMIT WINDOW_MS`: 1 for the first `LIMIT` calls of each window, and then 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn allow() {
-    let (Some(key), Some(limit), Some(window_ms)) = (host::key(0), host::arg(0), host::arg(1)) else {
+    let (mut key, mut argument) = (Buffer::uninit(), Buffer::uninit());
+    let (Some(key), Some(limit), 2) = (host::key(0, &mut key), host::arg(0, &mut argument), host::arg_count()) else {
         host::fail("usage: FCALL allow 1 KEY LIMIT WINDOW_MS")
     };
-    let Some(limit) = str::from_utf8(&limit).ok().and_then(|limit| limit.parse::<i64>().ok()) else {
-        host::fail("the limit is not a number")
-    };
-    let count = host::call_for_int([b"INCR", &key]);
+    let Some(limit) = parse(limit) else { host::fail("the limit is not a number") };
+    let count = host::call_for_int([b"INCR", key]);
     if count == 1 {
-        host::call_for_int([b"PEXPIRE", &key, &window_ms]);
+        host::call_for_int([b"PEXPIRE", key, host::arg(1, &mut argument).unwrap_or_default()]);
     }
     if count > limit {
         host::counter_add("denied", 1.0);
@@ -27,16 +30,29 @@ pub extern "C" fn allow() {
 /// `FCALL_RO used 1 KEY`: the calls in the current window.
 #[unsafe(no_mangle)]
 pub extern "C" fn used() {
-    host::reply_int(host::call_for_int([b"GET", &host::key(0).unwrap_or_default()]));
+    host::reply_int(host::call_for_int([b"GET", host::key(0, &mut Buffer::uninit()).unwrap_or_default()]));
 }
 
 /// SQL: `slug(text) RETURNS text`. Without a reply, the result is NULL.
 #[unsafe(no_mangle)]
 pub extern "C" fn slug() {
-    if let Some(title) = host::arg(0) {
-        let words: Vec<&[u8]> = title.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
-        host::reply_string(&words.join(&b'-').to_ascii_lowercase());
+    let mut buffer = Buffer::uninit();
+    let Some(text) = host::arg(0, &mut buffer) else { return };
+    let (mut length, mut is_in_word) = (0, false);
+    for index in 0..text.len() {
+        let byte = text[index];
+        let was_in_word = std::mem::replace(&mut is_in_word, byte.is_ascii_alphanumeric());
+        if is_in_word || was_in_word {
+            text[length] = if is_in_word { byte.to_ascii_lowercase() } else { b'-' };
+            length += 1;
+        }
     }
+    host::reply_string(text[..length].strip_suffix(b"-").unwrap_or(&text[..length]));
+}
+
+fn parse(digits: &[u8]) -> Option<i64> {
+    let add = |number: i64, digit: &u8| digit.is_ascii_digit().then(|| number * 10 + i64::from(digit - b'0'));
+    if (1..=18).contains(&digits.len()) { digits.iter().try_fold(0, add) } else { None }
 }
 
 /// Safe wrappers of the imports.
@@ -46,6 +62,7 @@ mod host {
         unsafe extern "C" {
             pub fn key(index: u32, to: *mut u8, capacity: usize) -> i32;
             pub fn arg(index: u32, to: *mut u8, capacity: usize) -> i32;
+            pub safe fn arg_count() -> u32;
             pub safe fn call(arguments: *const [usize; 2], count: usize) -> u32;
             pub safe fn result_int() -> i64;
             pub safe fn reply_int(value: i64);
@@ -55,28 +72,27 @@ mod host {
         }
     }
 
-    pub use raw::reply_int;
+    pub use raw::{arg_count, reply_int};
 
-    pub fn key(index: u32) -> Option<Vec<u8>> {
-        read(raw::key, index)
+    pub type Buffer = std::mem::MaybeUninit<[u8; 16384]>;
+
+    pub fn key(index: u32, buffer: &mut Buffer) -> Option<&mut [u8]> {
+        read(raw::key, index, buffer)
     }
 
-    pub fn arg(index: u32) -> Option<Vec<u8>> {
-        read(raw::arg, index)
+    pub fn arg(index: u32, buffer: &mut Buffer) -> Option<&mut [u8]> {
+        read(raw::arg, index, buffer)
     }
 
-    /// Tries a small buffer first, and then one of the length that the import reported.
-    fn read(import: unsafe extern "C" fn(u32, *mut u8, usize) -> i32, index: u32) -> Option<Vec<u8>> {
-        let mut value = vec![0; 64];
-        loop {
-            let capacity = value.len();
-            // SAFETY: the import writes at most `capacity` bytes.
-            let length = usize::try_from(unsafe { import(index, value.as_mut_ptr(), capacity) }).ok()?;
-            value.resize(length, 0);
-            if length <= capacity {
-                return Some(value);
-            }
+    fn read(import: unsafe extern "C" fn(u32, *mut u8, usize) -> i32, index: u32, buffer: &mut Buffer) -> Option<&mut [u8]> {
+        let (start, capacity) = (buffer.as_mut_ptr().cast::<u8>(), size_of::<Buffer>());
+        // SAFETY: the import writes at most `capacity` bytes.
+        let length = usize::try_from(unsafe { import(index, start, capacity) }).ok()?;
+        if length > capacity {
+            fail("an argument exceeds 16 KiB")
         }
+        // SAFETY: the import has written `length` bytes.
+        Some(unsafe { std::slice::from_raw_parts_mut(start, length) })
     }
 
     pub fn call_for_int<const N: usize>(arguments: [&[u8]; N]) -> i64 {

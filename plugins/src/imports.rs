@@ -162,7 +162,11 @@ impl GuestMemory<'_> {
     fn range(&mut self, from: u32, length: u32) -> Outcome<Range<usize>> {
         let range = from as usize..from as usize + length as usize;
         self.copied_bytes += range.len();
-        if range.end <= self.bytes.len() { Ok(range) } else { Err(trap("an address is outside the memory exported as `memory`")) }
+        match self.bytes.len() {
+            size if range.end <= size => Ok(range),
+            0 => Err(trap("the module exports no `memory`, or an empty one")),
+            _ => Err(trap("an address is outside the memory")),
+        }
     }
 
     fn read(&mut self, from: u32, length: u32) -> Outcome<&[u8]> {

@@ -2,7 +2,8 @@
 
 use crate::imports::{self, Request, State};
 use crate::memory::Limiter;
-use crate::{Budget, CALL_SECONDS_MAX, Error, Metrics, Module, Scalar};
+use crate::{Budget, CALL_SECONDS_MAX, Error, Metrics, Module};
+use smallvec::SmallVec;
 use wasmi::{Extern, Func, ResumableCall, Store, TrapCode, Val};
 
 /// The fuel between two calls of [`Host::pulse`]. An instruction takes about one unit.
@@ -52,6 +53,8 @@ pub struct Instance {
     store: Store<State>,
     instance: wasmi::Instance,
     step: Step,
+    /// The export that was called last, to which `results` belongs.
+    last: Option<(String, Func)>,
     results: Vec<Val>,
     /// The clock at the call's first pulse.
     started_seconds: Option<f64>,
@@ -60,7 +63,7 @@ pub struct Instance {
 enum Step {
     Idle,
     Starting(Func, Vec<Val>),
-    Interrupted(ResumableCall),
+    Interrupted(Box<ResumableCall>),
     /// A call ended early, and may have left the memory inconsistent.
     Broken,
 }
@@ -78,12 +81,16 @@ impl Instance {
             let name = format!("{}.{}", import.module().escape_debug(), import.name().escape_debug());
             let found = imports::resolve(&mut store, import.name()).filter(|_| import.module() == imports::MODULE);
             let found = found.ok_or_else(|| Error::Invalid(format!("it imports {name}, which does not exist")))?;
-            let is_same = import.ty().func() == Some(&found.ty(&store));
-            if is_same { Ok(Extern::Func(found)) } else { Err(Error::Invalid(format!("it imports {name} with the wrong type"))) }
+            let expected = found.ty(&store);
+            if import.ty().func() == Some(&expected) {
+                return Ok(Extern::Func(found));
+            }
+            let expected = format!("{:?} -> {:?}", expected.params(), expected.results()).to_lowercase();
+            Err(Error::Invalid(format!("it imports {name} with the wrong type; expected {expected}")))
         };
         let externs = module.code.imports().map(link).collect::<Result<Vec<_>, _>>()?;
         match initialize(&mut store, module, &externs) {
-            Ok(instance) => Ok(Instance { store, instance, step: Step::Idle, results: Vec::new(), started_seconds: None }),
+            Ok(instance) => Ok(Instance { store, instance, step: Step::Idle, last: None, results: Vec::new(), started_seconds: None }),
             Err(_) if store.data().limiter.has_refused => Err(Error::Memory),
             Err(_) if store.data().request.is_some() => Err(Error::Invalid("its initialization runs a command or logs".to_owned())),
             Err(error) if error.as_trap_code() == Some(TrapCode::OutOfFuel) => {
@@ -103,9 +110,7 @@ impl Instance {
         resp3: bool,
     ) -> Result<(), Error> {
         assert!(matches!(self.step, Step::Idle), "the instance is reusable");
-        let function = self.instance.get_func(&self.store, export);
-        let function = function.ok_or_else(|| Error::Invalid(format!("it exports no function {}", export.escape_debug())))?;
-        self.results.resize(function.ty(&self.store).results().len(), Val::I32(0));
+        let function = self.select(export)?;
         let state = self.store.data_mut();
         state.inputs.clear();
         state.input_bytes.clear();
@@ -123,46 +128,64 @@ impl Instance {
         Ok(())
     }
 
+    fn select(&mut self, export: &str) -> Result<Func, Error> {
+        if let Some((_, function)) = self.last.as_ref().filter(|(name, _)| name == export) {
+            return Ok(*function);
+        }
+        let function = self.instance.get_func(&self.store, export);
+        let function = function.ok_or_else(|| Error::Invalid(format!("it exports no function {}", export.escape_debug())))?;
+        self.results.resize(function.ty(&self.store).results().len(), Val::I32(0));
+        self.last = Some((export.to_owned(), function));
+        Ok(function)
+    }
+
     /// Runs the call until it ends or the host suspends it.
     pub fn run(&mut self, host: &mut dyn Host) -> Result<Progress, Error> {
+        let mut outcome = match std::mem::replace(&mut self.step, Step::Broken) {
+            Step::Starting(function, params) => function.call_resumable(&mut self.store, &params, &mut self.results),
+            Step::Interrupted(call) => Ok(*call),
+            Step::Idle | Step::Broken => unreachable!("a call is in progress"),
+        };
         loop {
-            let (flow, call) = match std::mem::replace(&mut self.step, Step::Broken) {
-                Step::Starting(function, params) => (Flow::Continue, function.call_resumable(&mut self.store, &params, &mut self.results)),
-                Step::Interrupted(ResumableCall::Finished) => {
+            outcome = match outcome {
+                Err(error) => return Err(self.explain(&error)),
+                Ok(ResumableCall::Finished) => {
                     self.store.data().reply.finish().map_err(|cause| Error::Trap(cause.to_owned()))?;
                     self.step = Step::Idle;
                     return Ok(Progress::Finished);
                 }
-                // Fuel is added only after a pulse, so a call that has enough is being resumed.
-                Step::Interrupted(ResumableCall::OutOfFuel(call))
-                    if self.store.get_fuel().is_ok_and(|fuel| fuel > call.required_fuel()) =>
-                {
-                    (Flow::Continue, call.resume(&mut self.store, &mut self.results))
+                Ok(ResumableCall::OutOfFuel(call)) => {
+                    // A call that already has enough was suspended here.
+                    if !self.store.get_fuel().is_ok_and(|fuel| fuel > call.required_fuel()) {
+                        refuel(&mut self.store, SLICE_FUEL.saturating_add(call.required_fuel()));
+                        match self.pulse(host)? {
+                            Flow::Continue => {}
+                            flow => return self.interrupt(flow, ResumableCall::OutOfFuel(call)),
+                        }
+                    }
+                    call.resume(&mut self.store, &mut self.results)
                 }
-                Step::Interrupted(ResumableCall::OutOfFuel(call)) => {
-                    refuel(&mut self.store, SLICE_FUEL.saturating_add(call.required_fuel()));
-                    (self.pulse(host)?, Ok(ResumableCall::OutOfFuel(call)))
-                }
-                Step::Interrupted(ResumableCall::HostTrap(call)) => {
+                Ok(ResumableCall::HostTrap(call)) => {
                     let Some(request) = self.store.data_mut().request.take() else { return Err(self.explain(call.host_error())) };
                     match self.serve(&request, host)? {
-                        (Flow::Continue, answer) => (Flow::Continue, call.resume(&mut self.store, answer.as_slice(), &mut self.results)),
+                        (Flow::Continue, answer) => call.resume(&mut self.store, answer.as_slice(), &mut self.results),
                         (flow, _) => {
                             self.store.data_mut().request = Some(request);
-                            (flow, Ok(ResumableCall::HostTrap(call)))
+                            return self.interrupt(flow, ResumableCall::HostTrap(call));
                         }
                     }
                 }
-                Step::Idle | Step::Broken => unreachable!("a call is in progress"),
             };
-            if flow == Flow::Stop {
-                return Err(Error::Stopped);
-            }
-            self.step = Step::Interrupted(call.map_err(|error| self.explain(&error))?);
-            if flow == Flow::Suspend {
-                return Ok(Progress::Suspended);
-            }
         }
+    }
+
+    #[cold]
+    fn interrupt(&mut self, flow: Flow, call: ResumableCall) -> Result<Progress, Error> {
+        if flow == Flow::Stop {
+            return Err(Error::Stopped);
+        }
+        self.step = Step::Interrupted(Box::new(call));
+        Ok(Progress::Suspended)
     }
 
     fn pulse(&mut self, host: &mut dyn Host) -> Result<Flow, Error> {
@@ -183,14 +206,14 @@ impl Instance {
             }
             Request::Command { fails_on_error } => *fails_on_error,
         };
-        let args: Vec<&[u8]> = state.command.iter().map(|range| &memory[range.clone()]).collect();
+        let args: SmallVec<[&[u8]; 8]> = state.command.iter().map(|range| &memory[range.clone()]).collect();
         state.result.clear();
         let flow = host.call(&args, &mut state.result);
-        match Scalar::of(&state.result) {
-            Some(Scalar::Bytes(error)) if flow == Flow::Continue && fails_on_error && state.result[0] == b'-' => {
-                Err(Error::Failed(String::from_utf8_lossy(error).into_owned()))
+        match &state.result[..] {
+            [b'-', error @ ..] if flow == Flow::Continue && fails_on_error => {
+                Err(Error::Failed(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()))
             }
-            _ => Ok((flow, Some(Val::I32(state.result.first().copied().unwrap_or(0).into())))),
+            reply => Ok((flow, Some(Val::I32(reply.first().copied().unwrap_or(0).into())))),
         }
     }
 

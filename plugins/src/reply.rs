@@ -1,7 +1,6 @@
 //! Builds a function's reply as RESP, and reads the simple replies of commands.
 
 use crate::MEMORY_BYTES_MAX;
-use std::io::Write;
 
 const DEPTH_MAX: usize = 32;
 
@@ -55,12 +54,12 @@ impl Reply {
     }
 
     pub(crate) fn integer(&mut self, value: i64) -> Written {
-        self.begin_value(0).map(|()| self.put_line(':', value))
+        self.begin_value(0).map(|()| self.put_line(b':', value))
     }
 
     pub(crate) fn string(&mut self, value: &[u8]) -> Written {
         self.begin_value(value.len())?;
-        self.put_line('$', value.len() as i64);
+        self.put_line(b'$', value.len() as i64);
         self.bytes.extend_from_slice(value);
         self.bytes.extend_from_slice(b"\r\n");
         Ok(())
@@ -68,7 +67,7 @@ impl Reply {
 
     pub(crate) fn array(&mut self, length: u32) -> Written {
         self.begin_value(0)?;
-        self.put_line('*', length.into());
+        self.put_line(b'*', length.into());
         self.open.push(length);
         if self.open.len() > DEPTH_MAX { Err("the reply's arrays are nested more than 32 deep") } else { Ok(()) }
     }
@@ -107,7 +106,9 @@ impl Reply {
         self.bytes.extend_from_slice(if self.resp3 { b"_\r\n" } else { b"$-1\r\n" });
     }
 
-    fn put_line(&mut self, kind: char, number: i64) {
-        write!(self.bytes, "{kind}{number}\r\n").expect("writing to a Vec cannot fail");
+    fn put_line(&mut self, kind: u8, number: i64) {
+        self.bytes.push(kind);
+        self.bytes.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+        self.bytes.extend_from_slice(b"\r\n");
     }
 }

@@ -184,7 +184,7 @@ fn counters_of_one_call_are_summed() {
 fn unusable_modules_are_refused() {
     for (text, cause) in [
         (r#"(import "wasi_snapshot_preview1" "fd_write" (func))"#, "imports wasi_snapshot_preview1.fd_write, which does not exist"),
-        (r#"(import "corewheel" "reply_int" (func))"#, "wrong type"),
+        (r#"(import "corewheel" "reply_int" (func))"#, "wrong type; expected [i64] -> []"),
         (r#"(import "corewheel" "key" (memory 1))"#, "wrong type"),
         ("(memory 2000)", "memory limit"),
         ("(func $f (loop (br 0))) (start $f)", "more than 10000000 instructions"),

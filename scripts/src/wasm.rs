@@ -104,12 +104,13 @@ pub(crate) fn register(name: &[u8], options: &[&[u8]], source: &[u8], memory: &W
 fn set_flag(functions: &mut [Registered], option: &[u8]) -> Result<(), String> {
     let invalid = || format!("Invalid metadata value given: {}", option.escape_ascii());
     let (flag, names) = str::from_utf8(option).ok().and_then(|option| option.split_once('=')).ok_or_else(invalid)?;
+    if !Flags::default().set(flag.as_bytes()) {
+        return Err(format!("{}; expected a flag and its functions, such as no-writes=peek,count", invalid()));
+    }
     for name in names.split(',') {
         let function = functions.iter_mut().find(|function| *function.name == *name.as_bytes());
         let function = function.ok_or_else(|| format!("{}; the library has no function {}", invalid(), name.escape_debug()))?;
-        if !function.flags.set(flag.as_bytes()) {
-            return Err(invalid());
-        }
+        function.flags.set(flag.as_bytes());
     }
     Ok(())
 }
@@ -135,7 +136,7 @@ impl WasmRun {
 
     /// Returns `None` if the call has ended and its reply is written.
     pub(crate) fn resume(mut self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Option<WasmRun> {
-        match if self.is_killed { Err(Error::Stopped) } else { self.instance.run(&mut Adapter(host)) } {
+        match if self.is_killed { Err(Error::Stopped) } else { self.instance.run(&mut Adapter(host, &self.function)) } {
             Ok(Progress::Suspended) => return Some(self),
             Ok(Progress::Finished) => reply.extend_from_slice(match self.instance.reply() {
                 [] if self.resp3 => b"_\r\n",
@@ -154,7 +155,7 @@ impl WasmRun {
 }
 
 fn write_error(function: &WasmFunction, error: &Error, reply: &mut Vec<u8>) {
-    let is_code = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_code = |word: &str| word.len() >= 3 && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let text = match error {
         Error::Failed(message) if message.split_once(' ').is_some_and(|(code, _)| is_code(code)) => message.clone(),
         Error::Failed(message) => format!("ERR {message}"),
@@ -166,7 +167,7 @@ fn write_error(function: &WasmFunction, error: &Error, reply: &mut Vec<u8>) {
     reply.extend_from_slice(b"\r\n");
 }
 
-struct Adapter<'a>(&'a mut dyn Host);
+struct Adapter<'a>(&'a mut dyn Host, &'a WasmFunction);
 
 impl plugins::Host for Adapter<'_> {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> Flow {
@@ -178,7 +179,7 @@ impl plugins::Host for Adapter<'_> {
     }
 
     fn log(&mut self, message: &[u8]) {
-        self.0.log(Level::Notice, message);
+        self.0.log(Level::Notice, &[format!("{:?}: ", self.1).as_bytes(), message].concat());
     }
 
     fn clock_seconds(&mut self) -> f64 {

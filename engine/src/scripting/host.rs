@@ -162,9 +162,9 @@ impl Host for Listener {
     }
 }
 
-/// Logs a line from a script.
+/// Logs a script's message as one line.
 pub(crate) fn log(level: Level, text: &[u8]) {
-    let text = String::from_utf8_lossy(text);
+    let text = String::from_utf8_lossy(text).replace(char::is_control, " ");
     match level {
         Level::Debug => tracing::debug!(target: "script", "{text}"),
         Level::Verbose | Level::Notice => tracing::info!(target: "script", "{text}"),
