@@ -59,6 +59,9 @@ def main() -> None:
     assert point(metrics["corewheel_keys"], "gauge", "0")["asInt"] == "20"
     latency = point(metrics["corewheel_command_duration_seconds"], "histogram", "set")
     assert len(latency["bucketCounts"]) == len(latency["explicitBounds"]) + 1, latency
+    histograms = [each for metric in metrics.values() for each in metric.get("histogram", {}).get("dataPoints", [])]
+    assert all(each["explicitBounds"] == latency["explicitBounds"] for each in histograms)
+    assert metrics["corewheel_command_duration_seconds"]["unit"] == "s"
     assert sum(map(int, latency["bucketCounts"])) == int(latency["count"]) > 0, latency
     assert 0 < int(latency["startTimeUnixNano"]) <= int(latency["timeUnixNano"]), latency
     print(f"ok {len(metrics)} metrics")

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// How long the collector may take.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of a refusal is logged.
+const REASON_BYTES_MAX: usize = 300;
 
 /// The connection for one signal.
 pub(crate) struct Exporter {
@@ -35,8 +37,15 @@ impl Exporter {
 
     pub(crate) async fn send(&mut self, request: &Json) {
         let sent = self.client.post(&self.url).header(CONTENT_TYPE, "application/json").body(request.to_string()).send().await;
-        // The address may have a password in it.
-        let error = sent.and_then(reqwest::Response::error_for_status).map_err(reqwest::Error::without_url).err();
+        let error = match sent {
+            Ok(response) if response.status().is_success() => None,
+            Ok(mut response) => {
+                let body = response.chunk().await.ok().flatten().unwrap_or_default();
+                Some(format!("{}: {}", response.status(), body[..body.len().min(REASON_BYTES_MAX)].escape_ascii()))
+            }
+            // The address may have a password in it.
+            Err(error) => Some(error.without_url().to_string()),
+        };
         if let Some(error) = error.as_ref().filter(|_| !self.is_failing) {
             tracing::warn!(%error, "export failed; dropping {} until the collector recovers", self.signal);
         }
@@ -100,6 +109,10 @@ pub(crate) fn attribute(key: &str, value: &str) -> Json {
 
 /// Sends all metrics at each interval. They are cumulative, so a dropped export loses only detail.
 pub(crate) async fn export_metrics(pool: Pool, collector: Option<Collector>, resource: Json, every: Duration) {
+    let equals = |name, expected: &str| std::env::var(name).is_ok_and(|value| value.eq_ignore_ascii_case(expected));
+    if equals("OTEL_SDK_DISABLED", "true") || equals("OTEL_METRICS_EXPORTER", "none") {
+        return tracing::info!("not exporting metrics, because of OTEL_SDK_DISABLED or OTEL_METRICS_EXPORTER");
+    }
     let Some(url) = metrics_url(collector.as_ref()) else {
         return tracing::error!("otlp-metrics-every-s needs --otlp-endpoint or OTEL_EXPORTER_OTLP_METRICS_ENDPOINT");
     };

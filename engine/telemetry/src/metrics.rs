@@ -44,6 +44,15 @@ impl Latency {
         self.buckets.iter().enumerate().filter(|(_, count)| **count > 0).map(|(bucket, count)| (1 << bucket, *count))
     }
 
+    /// Upper bounds in seconds, from 64 ns to 34 s, and their counts. They are always the same, so that histograms can be added up.
+    pub(crate) fn fixed_buckets(&self) -> impl Iterator<Item = (f64, u64)> + '_ {
+        const FIRST: usize = 6;
+        const LAST: usize = 35;
+        let count = |bucket| self.buckets[if bucket == FIRST { 0 } else { bucket }..=bucket].iter().sum();
+        let finite = (FIRST..=LAST).map(move |bucket| ((1u64 << bucket) as f64 / 1e9, count(bucket)));
+        finite.chain([(f64::INFINITY, self.buckets[LAST + 1..].iter().sum())])
+    }
+
     /// The approximate total duration, using the midpoint of each bucket.
     pub fn sum_ns_about(&self) -> u64 {
         self.counted().map(|(bound, count)| (bound - bound / 4).saturating_mul(count)).fold(0, u64::saturating_add)

@@ -44,8 +44,7 @@ impl Sample {
     }
 
     pub fn histogram(latency: &Latency, sum_ns: u64) -> Sample {
-        let buckets = latency.counted().map(|(bound_ns, count)| (bound_ns as f64 / 1e9, count)).chain([(f64::INFINITY, 0)]);
-        Sample::Histogram { sum: sum_ns as f64 / 1e9, buckets: buckets.collect() }
+        Sample::Histogram { sum: sum_ns as f64 / 1e9, buckets: latency.fixed_buckets().collect() }
     }
 }
 

@@ -22,7 +22,12 @@ pub(super) fn encode(scrape: &Scrape, started_ms: u64, now_ms: u64) -> Value {
             MetricType::Histogram => ("histogram", json!({"dataPoints": points, "aggregationTemporality": CUMULATIVE})),
             _ => ("gauge", json!({"dataPoints": points})),
         };
-        json!({"name": metric.name, "description": metric.help, kind: data})
+        let unit = match metric.name.trim_end_matches("_total").rsplit('_').next() {
+            Some("seconds") => "s",
+            Some("bytes") => "By",
+            _ => "",
+        };
+        json!({"name": metric.name, "description": metric.help, "unit": unit, kind: data})
     });
     metrics.collect()
 }
