@@ -7,8 +7,14 @@ use quick_xml::events::Event;
 use std::collections::BTreeMap;
 use std::error::Error;
 
+/// The settings that may be repeated.
+const LISTS: &[&str] = &["access-log-prefixes", "bind", "join", "leader-region", "node-tags", "peers", "role", "user"];
+
 /// Errors name the line.
 pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, Option<toml::Value>>, String> {
+    if text.contains('\0') {
+        return Err("it has zero bytes; save it as UTF-8".to_owned());
+    }
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
     let settings = read_settings(&mut reader).map_err(|error| {
@@ -36,6 +42,9 @@ fn read_settings(reader: &mut Reader<&[u8]>) -> Result<BTreeMap<String, Vec<Stri
             Event::End(element) => {
                 if depth == 2 {
                     let name = canonical_name(&String::from_utf8_lossy(element.local_name().as_ref()));
+                    if settings.contains_key(&name) && !LISTS.contains(&name.as_str()) {
+                        return Err(format!("{name} is given twice").into());
+                    }
                     settings.entry(name).or_default().push(std::mem::take(&mut value).trim_ascii().to_owned());
                 }
                 depth -= 1;
@@ -85,6 +94,8 @@ mod tests {
             ("<c><port>1</port>", "not closed"),
             ("<c>port 1</c>", "outside a setting"),
             ("<c/><c/>", "second root"),
+            ("<c><dir>a</dir>\n<dir>b</dir></c>", "line 2: dir is given twice"),
+            ("\0<\0c\0/\0>", "UTF-8"),
             ("<c><dir>&home;</dir></c>", "unknown entity"),
             ("<!DOCTYPE c [<!ENTITY e SYSTEM 'file:///x'>]><c/>", "document type"),
         ] {
