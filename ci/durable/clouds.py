@@ -101,6 +101,7 @@ class Clouds(unittest.TestCase):
 
                 wait_for("an upload", lambda: backups(archive))
                 wait_for("the write in the copy", is_copied)
+        self.assertIn("is a data directory", run("backup", "copy", "--from", archive, "--to", self.root / "data", fails=True))
         damaged = max(archive.rglob("*.zst"), key=lambda path: path.stat().st_mtime)
         damaged.write_bytes(damaged.read_bytes()[::-1])
         self.assertIn("checksum mismatch", run("backup", "copy", "--from", archive, "--to", self.root / "second", fails=True))

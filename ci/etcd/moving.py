@@ -139,8 +139,9 @@ def credentials_and_quotas_apply(source: Etcd) -> None:
     source.call("auth/user/grant", user="root", role="root")
     source.call("auth/enable")
     with standalone(COREWHEEL) as (server, default), server.client() as client:
-        client.call("NAMESPACE", "CREATE", "tenant", "max-memory", "1mb")
         arguments = command(source, server.port, "--namespace", "tenant", user="root@")
+        assert "no namespace tenant" in run(arguments, 1, COREWHEEL_FROM_PASSWORD="secret")
+        client.call("NAMESPACE", "CREATE", "tenant", "max-memory", "1mb")
         assert "user name is empty" in run(command(source, server.port), 1)
         assert "authentication failed" in run(arguments, 1, COREWHEEL_FROM_PASSWORD="wrong")
         assert "OOM" in run(arguments, 1, COREWHEEL_FROM_PASSWORD="secret")

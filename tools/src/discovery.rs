@@ -17,7 +17,7 @@ impl PeerBuckets {
         // The list of a sharded cluster is that of its first group, whose nodes must not join another.
         let own = raft.discovery.group.is_none().then_some(raft.node.peer_address);
         let urls = raft.discovery.sources.into_iter().filter_map(|source| match source {
-            PeerSource::Address(url) if url.contains("://") => Some(url),
+            PeerSource::Address(url) if url.contains("://") && !url.starts_with("unix:") => Some(url),
             _ => None,
         });
         urls.map(|url| Ok((url.clone(), bucket::PeerBucket::open(&url, own.clone())?))).collect::<Result<_, String>>().map(PeerBuckets)

@@ -225,7 +225,7 @@ fn is_level_4(name: &str) -> bool {
     let command = name.split('|').next().unwrap_or(name);
     (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
         || command.starts_with("json.")
-        || matches!(command, "@json" | "region" | "sink")
+        || matches!(command, "@json" | "kv.import" | "kv.ingest" | "region" | "sink")
         || command.strip_prefix("sql.").is_some_and(|name| NEWER_SQL.contains(&name))
         || matches!(name, "gateway|full" | "gateway|reserve" | "gateway|stores")
         || SUBCOMMANDS.contains(&name)

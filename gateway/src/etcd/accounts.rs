@@ -109,7 +109,7 @@ impl Accounts {
         self.remove_role(&request.name, own_role(&request.role)).await
     }
 
-    /// As in etcd, `root` cannot lose its role while authentication is enabled, since nobody might be left to restore it.
+    /// As in etcd, `root` cannot lose its role while authentication is enabled, since no user might be left to restore it.
     async fn keep_root(&self, user: &str, lost_role: &str) -> Result<(), Error> {
         let is_root = (user, lost_role) == (ROOT, ADMIN);
         if is_root && self.user("default").await?.get::<Vec<String>>("flags")?.iter().any(|flag| flag == "off") {

@@ -34,6 +34,7 @@ pub(crate) fn status(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Value> {
         ("retention-revisions", retention.revisions.into()),
         ("retention-age", retention.age_ms.into()),
         ("digest", format!("{:016x}", ctx.digest()).into()),
+        ("importing", crate::import::is_running(ctx).into()),
     ]))
 }
 

@@ -12,6 +12,7 @@ use crate::ToolError;
 use crate::progress::Progress;
 use config::args::human_bytes;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// An archiving server may replace a backup's objects while they are being copied.
 const ATTEMPTS: usize = 5;
@@ -32,6 +33,9 @@ pub(super) fn copy(from: &str, to: &str) -> Result<(), ToolError> {
     let (manifests, groups) = (ids(&source)?, group_names(&source)?);
     if groups.is_empty() && catalog_names(&source)?.is_empty() {
         return Err(ToolError::new(format!("there are no backups in {from}")));
+    }
+    if Path::new(to).join("node").is_file() {
+        return Err(ToolError::usage(format!("{to} is a data directory, not a store; to fill one, use `corewheel restore`")));
     }
     let target = Store::make(to)?;
     copy_store(&source, &target, &mut totals)?;
@@ -72,7 +76,9 @@ fn copy_store(source: &Store, target: &Store, totals: &mut Totals) -> Result<(),
                 // It has been pruned since.
                 Err(_) if !catalog_names(source)?.contains(&name) => {}
                 Err(_) if attempt < ATTEMPTS && Catalog::read(source, &name).ok() != catalog => continue,
-                Err(error) => totals.errors.push(error),
+                Err(error) => {
+                    totals.errors.push(ToolError::new(format!("{}: {error}", catalog.map_or_else(|| name.clone(), |catalog| catalog.id))))
+                }
             }
             break;
         }

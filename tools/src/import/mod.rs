@@ -122,6 +122,8 @@ pub fn run(options: ImportOptions) -> ExitCode {
     conclude(|stop| {
         if let Some(source) = options.source.to_str().filter(|source| source.starts_with("etcd://") || source.starts_with("etcds://")) {
             return etcd::run(&options, source, &stop);
+        } else if options.source.to_str().is_some_and(|source| source.starts_with("http://") || source.starts_with("https://")) {
+            return Err(ToolError::usage("SOURCE cannot be an HTTP URL; for etcd, write etcd:// or etcds://"));
         } else if options.namespace.is_some() {
             return Err(ToolError::usage("--namespace needs an etcd:// source; other sources name their own databases"));
         }

@@ -228,6 +228,7 @@ const EXEMPT: &[(&[&str], &[&str])] = &[
         ],
     ),
     (&["SQL.STORES d 1 # 0 0 0 BLOCK 1 1"], &["SQL.CLOCK d 1 # 0 0 0 RESERVE"]),
+    (&[], &["KV.IMPORT BEGIN source"]),
     (&["FT.CREATE i# SCHEMA f TAG"], &["FT.DROPINDEX i#"]),
     (&["FT.CREATE i# SCHEMA f TAG", "FT.ALIASADD a# i#"], &["FT.ALIASDEL a#"]),
     (&["FT.DICTADD d# a b"], &["FT.DICTDEL d# a"]),

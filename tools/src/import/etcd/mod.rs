@@ -37,6 +37,9 @@ pub(super) fn run(options: &ImportOptions, source: &str, stop: &Stop) -> Result<
         return Err(ToolError::usage("an import from etcd takes neither --position nor --existing; it needs an empty namespace"));
     }
     let source = SourceAddress::parse(source, &options.tls, Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?)?;
+    if !source.uses_tls() && !options.to.starts_with("rediss://") && options.tls.resolve(false).is_err() {
+        return Err(ToolError::usage("TLS options require etcds:// or --to rediss://"));
+    }
     // As for a Redis source, the TLS options are meant for the side whose URL asks for TLS.
     let (address, tls) = match source.uses_tls() && !options.tls.tls && !options.to.starts_with("rediss://") {
         true => (Address::parse("--to", &options.to)?, None),

@@ -85,6 +85,7 @@ pub(super) struct Source {
     sender: SendRequest<Body>,
     origin: Uri,
     token: Option<AsciiMetadataValue>,
+    has_answered: bool,
 }
 
 /// A position in all keys at one revision.
@@ -114,14 +115,14 @@ impl Source {
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
             let sender = runtime.block_on(async { timeout(CONNECT_TIMEOUT, dial(member, address.tls.as_ref())).await })??;
             let origin = format!("{}://{member}", if address.uses_tls() { "https" } else { "http" }).parse()?;
-            Ok(Source { runtime, sender, origin, token: None })
+            Ok(Source { runtime, sender, origin, token: None, has_answered: false })
         };
         let mut source = open().map_err(|error| Failure::Transient(format!("cannot connect to etcd at {member}: {error}")))?;
         if let Some(login) = &address.login {
             let response: pb::AuthenticateResponse = source.wait(source.call("/etcdserverpb.Auth/Authenticate", login.clone()))?;
             source.token = response.token.parse().ok();
         }
-        source.status().map(|_| source)
+        source.status().map(|_| Source { has_answered: true, ..source })
     }
 
     /// The cluster's ID and its latest revision.
@@ -225,8 +226,11 @@ impl Source {
                 Code::InvalidArgument | Code::PermissionDenied | Code::FailedPrecondition | Code::Unimplemented => {
                     Failure::Fatal(ToolError::new(why))
                 }
-                _ if root_cause.is_some() && self.origin.scheme_str() == Some("http") => {
+                _ if root_cause.is_some() && !self.has_answered && self.origin.scheme_str() == Some("http") => {
                     Failure::Transient(format!("{why} (if it uses TLS, write etcds://)"))
+                }
+                _ if root_cause.is_some() && !self.has_answered => {
+                    Failure::Transient(format!("{why} (if it requires a client certificate, pass --cert and --key)"))
                 }
                 _ => Failure::Transient(why),
             }

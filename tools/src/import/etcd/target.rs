@@ -81,7 +81,14 @@ impl Target {
             let Some(node) = candidates.pop() else { break };
             let probe = || {
                 let mut peer = Peer::open("target", &node, address.password.as_ref(), address.tls.as_ref())?;
-                address.namespace.iter().try_for_each(|name| peer.demand(&[b"SELECT", name.as_bytes()]).map(drop))?;
+                if let Some(name) = &address.namespace {
+                    peer.demand(&[b"SELECT", name.as_bytes()]).map_err(|mut error| {
+                        if error.text.contains("not an integer") {
+                            error.text = format!("the target has no namespace {name}; create it first");
+                        }
+                        error
+                    })?;
+                }
                 let leader = match peer.call(&[b"LEASE.RENEW", b"0"])? {
                     Answer::Error(text) if text.starts_with("MOVED") => text.rsplit(' ').next().map(str::to_owned),
                     Answer::Error(text) if text.starts_with("READONLY") => leader_in(&peer.info("replication")?),
