@@ -17,7 +17,7 @@ def health(observer: Node, member_id: str) -> str:
 
 def unix_peers_fail_over_and_rejoin() -> None:
     cluster = ReplicaSet(COREWHEEL)
-    sockets = [f"unix:{node.dir}.sock" for node in cluster.nodes]
+    sockets = sorted(f"unix:{slashes}{node.dir}.sock" for node, slashes in zip(cluster.nodes, ["//", "", ""], strict=True))
     for node, socket, backend in zip(cluster.nodes, sockets, ["auto", "epoll", "auto"], strict=True):
         config = node.dir.with_suffix(".xml")
         config.write_text(f"<corewheel><io>{backend}</io>{''.join(f'<peers>{peer}</peers>' for peer in sockets)}</corewheel>")

@@ -48,8 +48,8 @@ struct Listed(String);
 impl PeerProvider for Listed {
     fn peers<'a>(&'a self, _: &'a dyn Platform) -> FoundPeers<'a> {
         let Listed(address) = self;
-        let found =
-            if address.contains("://") { Err(format!("{address}: not read yet")) } else { Ok(vec![(address.clone(), address.clone())]) };
+        let is_bucket = address.contains("://") && crate::socket_path(address).is_none();
+        let found = if is_bucket { Err(format!("{address}: not read yet")) } else { Ok(vec![(address.clone(), address.clone())]) };
         Box::pin(std::future::ready(found))
     }
 }
