@@ -230,7 +230,9 @@ def translate(error: redis.RedisError) -> CorewheelError:
         if isinstance(error, kind):
             return CorewheelError(code, str(error))
     code, _, detail = str(error).partition(" ")
-    return CorewheelError(code, detail) if re.fullmatch("[A-Z_]+", code) else CorewheelError("ERR", str(error))
+    # Recent releases of redis-py record when they have removed ERR.
+    is_code = re.fullmatch("[A-Z_]+", code) and getattr(error, "status_code", None) != "ERR"
+    return CorewheelError(code, detail) if is_code else CorewheelError("ERR", str(error))
 
 
 def options(**values: Argument | None) -> list[Argument]:
