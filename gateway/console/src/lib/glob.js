@@ -14,6 +14,7 @@ export const isGlob = (text) => tokens(text).some((token) => "*?[".includes(toke
 export function toPattern(text) {
   // A backslash makes the server take the next byte literally.
   const escaped = tokens(text).map((token) => (token[0] !== "\\" ? token : /^\\[*?[\]]/.test(token) ? `\\${token}` : `\\\\${token}`));
+  if (tokens(text).at(-1) === "\\") throw new Error("Invalid escape at the end. Use \\\\ for a backslash.");
   return unescape(escaped.join("") + (isGlob(text) ? "" : "*"));
 }
 

@@ -12,7 +12,7 @@ import { JSON_TYPE, LARGE, TYPES, partsOf } from "./types.js";
 
 /** Stands for the cells of any row, so that all rows share one permission check. */
 const ANY_ROW = ["0", "0"];
-const CHANGED = "The value has changed since it was loaded. Nothing was saved; refresh and try again.";
+const CHANGED = "The value has changed since it was loaded. Nothing was saved. Copy your text, cancel, and press Refresh.";
 const GONE = "The key no longer exists. Nothing was saved.";
 
 /** @param {string} label */
