@@ -33,7 +33,7 @@ LARGE = random.Random(1).randbytes(9 << 20)
 @contextlib.contextmanager
 def azurite() -> Iterator[dict[str, str]]:
     port = reserve_ports()
-    command = f"azurite-blob --blobHost {LOOPBACK} --blobPort {port} --inMemoryPersistence --disableTelemetry --skipApiVersionCheck --silent"
+    command = f"azurite-blob --blobHost {LOOPBACK} --blobPort {port} --inMemoryPersistence --disableTelemetry --skipApiVersionCheck -s"
     with process(command.split(), env=dict(os.environ, AZURITE_ACCOUNTS=f"account:{AZURE_KEY}")):
         wait_for("Azurite", lambda: socket.create_connection((LOOPBACK, port)), 300).close()
         url = f"http://{LOOPBACK}:{port}/account"

@@ -36,7 +36,8 @@ MODULE = assemble(r"""
 
 
 def create(connection: Connection, declaration: str, export: str, module: bytes = MODULE) -> object:
-    return outcome(connection, f"CREATE OR REPLACE FUNCTION {declaration} LANGUAGE wasm AS '{base64.b64encode(module).decode()}', '{export}'")
+    body = base64.b64encode(module).decode()
+    return outcome(connection, f"CREATE OR REPLACE FUNCTION {declaration} LANGUAGE wasm AS '{body}', '{export}'")
 
 
 class Functions(unittest.TestCase):
