@@ -145,7 +145,7 @@ def credentials_and_quotas_apply(source: Etcd) -> None:
         assert "user name is empty" in run(command(source, server.port), 1)
         assert "authentication failed" in run(arguments, 1, COREWHEEL_FROM_PASSWORD="wrong")
         assert "OOM" in run(arguments, 1, COREWHEEL_FROM_PASSWORD="secret")
-        assert client.call("NAMESPACE", "CONFIG", "tenant", "max-memory", "100mb") == "OK"
+        assert client.call("NAMESPACE", "CONFIG", "tenant", "max-memory", "100mb") == b"OK"
         run(arguments, COREWHEEL_FROM_PASSWORD="secret")
         assert state(Etcd(default.port, namespace="tenant")) == state(source.login("root", "secret")) and not state(default)
 
