@@ -9,17 +9,17 @@
 
 use host::Buffer;
 
-/// `FCALL allow 1 KEY LIMIT WINDOW_MS`: 1 for the first `LIMIT` calls of each window, and then 0.
+/// `FCALL allow 1 KEY LIMIT [WINDOW_MS]`: 1 for the first `LIMIT` calls of each window, and then 0. The default window is a second.
 #[unsafe(no_mangle)]
 pub extern "C" fn allow() {
     let (mut key, mut argument) = (Buffer::uninit(), Buffer::uninit());
-    let (Some(key), Some(limit), 2) = (host::key(0, &mut key), host::arg(0, &mut argument), host::arg_count()) else {
-        host::fail("usage: FCALL allow 1 KEY LIMIT WINDOW_MS")
+    let (Some(key), Some(limit)) = (host::key(0, &mut key), host::arg(0, &mut argument)) else {
+        host::fail("usage: FCALL allow 1 KEY LIMIT [WINDOW_MS]")
     };
     let Some(limit) = parse(limit) else { host::fail("the limit is not a number") };
     let count = host::call_for_int([b"INCR", key]);
     if count == 1 {
-        host::call_for_int([b"PEXPIRE", key, host::arg(1, &mut argument).unwrap_or_default()]);
+        host::call_for_int([b"PEXPIRE", key, host::arg(1, &mut argument).map_or(b"1000", |window| window)]);
     }
     if count > limit {
         host::counter_add("denied", 1.0);
@@ -62,7 +62,6 @@ mod host {
         unsafe extern "C" {
             pub fn key(index: u32, to: *mut u8, capacity: usize) -> i32;
             pub fn arg(index: u32, to: *mut u8, capacity: usize) -> i32;
-            pub safe fn arg_count() -> u32;
             pub safe fn call(arguments: *const [usize; 2], count: usize) -> u32;
             pub safe fn result_int() -> i64;
             pub safe fn reply_int(value: i64);
@@ -72,7 +71,7 @@ mod host {
         }
     }
 
-    pub use raw::{arg_count, reply_int};
+    pub use raw::reply_int;
 
     pub type Buffer = std::mem::MaybeUninit<[u8; 16384]>;
 
