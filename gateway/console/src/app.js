@@ -7,10 +7,12 @@ import { followParams, refresh } from "./lib/panel.js";
 import { forgetPermissions } from "./lib/permissions.js";
 import { syncControls, param, route, url } from "./lib/router.js";
 import { base64, escape, utf8 } from "./lib/text.js";
-import { button, empty, row } from "./lib/widgets.js";
-import { pages } from "./pages.js";
+import { button, empty, errorMessage, row } from "./lib/widgets.js";
+import { loadPage, loadedPages, pages } from "./pages.js";
 
 const RECONNECT_MS = 2000;
+/** The other pages load after this, so that they do not delay the first. */
+const PRELOAD_MS = 1500;
 
 const navigation = h("nav", { "aria-label": "Pages" });
 const account = h("div", { class: "account" });
@@ -44,31 +46,51 @@ function showPage() {
   shown = route();
   forgetPermissions();
   const [, pageId, tabId] = shown.path.split("/");
-  const page = pageId ? pages.find(({ id }) => id === pageId) : pages[0];
+  const entry = pageId ? pages.find(({ id }) => id === pageId) : pages[0];
+  const page = entry && loadedPages.get(entry.id);
   const tab = tabId ? page?.tabs.find(({ id }) => id === tabId) : page?.tabs[0];
   fill(
     navigation,
     pages.map((each) => {
       const icon = svg("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, svg("path", { d: each.icon }));
-      return h("a", { href: url(`/${each.id}`), "aria-current": each === page && "page" }, icon, each.title);
+      return h("a", { href: url(`/${each.id}`), "aria-current": each === entry && "page" }, icon, each.title);
     }),
   );
-  document.title = `${tab?.title ?? "Not found"} · Corewheel`;
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
-  if (!page || !tab) return fill(main, h("h1", {}, "Not found"), empty("There is no such page."));
+  if (entry && !page) return showWhenLoaded(entry.id);
+  document.title = `${tab?.title ?? "Not found"} · Corewheel`;
+  if (!entry || !page || !tab) return fill(main, h("h1", {}, "Not found"), empty("There is no such page."));
   const tabs = page.tabs.map((each) => h("a", { "aria-current": each === tab && "page" }, each.title));
   linkTabs = () => {
     const shared = Object.fromEntries((page.shares ?? []).map((name) => [name, param(name)]));
-    tabs.forEach((link, index) => (link.href = url(`/${page.id}/${page.tabs[index].id}`, shared)));
+    tabs.forEach((link, index) => (link.href = url(`/${entry.id}/${page.tabs[index].id}`, shared)));
   };
   linkTabs();
   fill(
     main,
     offline,
-    h("div", { class: "title" }, h("h1", {}, page.title), row(page.controls?.(), page.isNamespaced && namespacePicker())),
-    tabs.length > 1 && h("nav", { class: "tabs", "aria-label": page.title }, tabs),
+    h("div", { class: "title" }, h("h1", {}, entry.title), row(page.controls?.(), page.isNamespaced && namespacePicker())),
+    tabs.length > 1 && h("nav", { class: "tabs", "aria-label": entry.title }, tabs),
     tab.render(),
   );
+}
+
+/** @param {string} id */
+function showWhenLoaded(id) {
+  const placeholder = h("p", { class: "loading", role: "status" }, "Loading…");
+  fill(main, placeholder);
+  // A browser does not retry a module that has failed to load.
+  const reload = button("Reload", () => location.reload(), "small");
+  loadPage(id).then(
+    () => placeholder.isConnected && (main === document.activeElement ? showAndFocusPage() : showPage()),
+    (error) => placeholder.replaceWith(errorMessage(error, reload)),
+  );
+}
+
+function showAndFocusPage() {
+  showPage();
+  (main.querySelector("[autofocus]") instanceof HTMLInputElement ? mainInput() : main)?.focus({ preventScroll: true });
+  scrollTo(0, 0);
 }
 
 /** Free text, because a user may have access to a namespace without permission to list them. */
@@ -142,9 +164,7 @@ addEventListener("hashchange", () => {
   const changed = [...before.params.keys(), ...now.params.keys()].filter((name) => before.params.get(name) !== now.params.get(name));
   linkTabs();
   if (before.path === now.path && followParams(changed)) return syncControls();
-  showPage();
-  (main.querySelector("[autofocus]") instanceof HTMLInputElement ? mainInput() : main)?.focus({ preventScroll: true });
-  scrollTo(0, 0);
+  showAndFocusPage();
 });
 
 /** @returns {HTMLElement | null} */
@@ -157,3 +177,4 @@ addEventListener("keydown", (event) => {
 });
 
 showShell();
+setTimeout(() => Promise.allSettled(pages.map(({ id }) => loadPage(id))), PRELOAD_MS);

@@ -6,9 +6,6 @@ import { h } from "./dom.js";
 
 /**
  * @typedef {object} Page
- * @property {string} id
- * @property {string} title
- * @property {string} icon SVG path data on a 24 by 24 grid.
  * @property {boolean} [isNamespaced] Whether to show the namespace picker.
  * @property {() => Child} [controls] Shown beside the title.
  * @property {string[]} [shares] The URL parameters that stay when the tab changes.

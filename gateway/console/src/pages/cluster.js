@@ -19,9 +19,6 @@ import { groupsPanel } from "./cluster/groups.js";
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "cluster",
-  title: "Cluster",
-  icon: "M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3",
   tabs: [{ id: "members", title: "Cluster", render: () => panel(isReplicaSet, content) }],
 };
 

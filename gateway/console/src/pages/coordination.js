@@ -24,9 +24,6 @@ const POLL_MS = 3000;
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "coordination",
-  title: "Coordination",
-  icon: "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2",
   isNamespaced: true,
   tabs: [
     { id: "keys", title: "Versioned keys", render: keys },

@@ -8,9 +8,6 @@ import { keyTree } from "./data/tree.js";
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "data",
-  title: "Data",
-  icon: "M4 6a8 3 0 0 0 16 0A8 3 0 0 0 4 6v12a8 3 0 0 0 16 0V6M4 12a8 3 0 0 0 16 0",
   isNamespaced: true,
   shares: ["prefix", "type", "separator", "key"],
   tabs: [

@@ -30,9 +30,6 @@ const PHASES = {
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "diagnostics",
-  title: "Diagnostics",
-  icon: "M3 10a7 7 0 1 0 14 0 7 7 0 1 0-14 0M15 15l6 6",
   controls: nodePicker,
   shares: ["node"],
   tabs: [

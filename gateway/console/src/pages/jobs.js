@@ -20,9 +20,6 @@ const TONES = /** @type {const} */ ({ ready: "", delayed: "warn", active: "info"
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "jobs",
-  title: "Jobs",
-  icon: "M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0M12 7v5l3 3",
   isNamespaced: true,
   tabs: [{ id: "queues", title: "Jobs", render }],
 };

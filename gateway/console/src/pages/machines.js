@@ -18,9 +18,6 @@ import { createInstance, instancePanel } from "./machines/instance.js";
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "machines",
-  title: "State machines",
-  icon: "M3 6a3 3 0 1 0 6 0 3 3 0 1 0-6 0M15 18a3 3 0 1 0 6 0 3 3 0 1 0-6 0M9 6h5a4 4 0 0 1 4 4v5M15 18h-5a4 4 0 0 1-4-4V9",
   isNamespaced: true,
   tabs: [{ id: "all", title: "State machines", render }],
 };

@@ -33,9 +33,6 @@ const RANGES = [
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "overview",
-  title: "Overview",
-  icon: "M3 12h4l3-8 4 16 3-8h4",
   controls: () => [nodePicker("All nodes"), picker("minutes", "Time range", RANGES)],
   tabs: [{ id: "metrics", title: "Overview", render }],
 };

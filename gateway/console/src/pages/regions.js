@@ -14,9 +14,6 @@ import { badge, card, code, facts, muted, placeholder, table } from "../lib/widg
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "regions",
-  title: "Regions",
-  icon: "M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0M3 12h18M12 3c5 5 5 13 0 18M12 3c-5 5-5 13 0 18",
   tabs: [{ id: "links", title: "Regions", render: () => panel(load, list, { everyMs: 2000 }) }],
 };
 

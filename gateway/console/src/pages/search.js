@@ -23,9 +23,6 @@ const EXAMPLES = { TAG: ":{a | b*}", TEXT: ":(word prefix*)", NUMERIC: ":[1 100]
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "search",
-  title: "Search",
-  icon: "M4 5h16l-6 7.5V20l-4-2v-5.5z",
   isNamespaced: true,
   tabs: [{ id: "indexes", title: "Indexes", render: browser }],
 };

@@ -10,9 +10,6 @@ import { tables } from "./sql/tables.js";
 
 /** @type {import("../lib/router.js").Page} */
 export const page = {
-  id: "sql",
-  title: "SQL",
-  icon: "M4 5h16v14H4zM4 10h16M4 14.5h16M10 10v9",
   controls: databasePicker,
   shares: ["database"],
   tabs: [
