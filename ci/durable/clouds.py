@@ -99,7 +99,7 @@ class Clouds(unittest.TestCase):
                     run("backup", "copy", "--from", archive, "--to", copy)
                     return self.restored(copy, "key") == [value]
 
-                wait_for("an upload", lambda: backups(archive))
+                wait_for("an upload", lambda: archive.exists() and backups(archive))
                 wait_for("the write in the copy", is_copied)
         self.assertIn("is a data directory", run("backup", "copy", "--from", archive, "--to", self.root / "data", fails=True))
         damaged = max(archive.rglob("*.zst"), key=lambda path: path.stat().st_mtime)
