@@ -128,7 +128,7 @@ class EtcdApi(unittest.TestCase):
         self.assertEqual((self.etcd.count(b"k"), Etcd(self.etcd.port, namespace="3").count(b"k")), (0, 1))
         self.assertIn("reserved", self.redis.call("GATEWAY", "TOKENKEY"))
         self.assert_fails(self.etcd, 3, "key is not provided", "kv/deleterange", range_end=b"\0")
-        self.assert_fails(self.etcd, 12, "not implemented", "maintenance/defragment")
+        self.assert_fails(self.etcd, 12, "not implemented", "maintenance/snapshot")
         self.assert_fails(self.etcd, 3, "key: expected base64", "kv/put", key="not base64!")
         self.assert_fails(self.etcd, 3, "request is too large", "kv/put", key=b"k", value=bytes(1_600_000))
         self.assert_fails(Etcd(self.etcd.port, Origin="http://other.example"), 7, "cross-origin", "kv/put", key=b"k")
