@@ -38,7 +38,7 @@ def invalid_options() -> None:
         for flags, expected in {
             "--peers a:1": "requires --peer-listen",
             "--peer-listen 127.0.0.1:7379": "--dir",
-            f"--dir {folder} --peer-listen 7379": "an IP address and a port",
+            f"--dir {folder} --peer-listen 7379": "IP:PORT",
             f"--dir {folder} --peer-listen 0.0.0.0:7379": "--peer-advertise",
             f"--dir {folder} --peer-listen 0.0.0.0:7379 --peer-advertise a:1": "must authenticate",
             f"{node} --port 7379": "its own port",
