@@ -119,6 +119,14 @@ class Console(unittest.TestCase):
                 self.call("PUBLISH", "news", "after")
                 *batches, error = feed
                 self.assertEqual(([item for batch in batches for item in batch["items"]], error["code"]), ([], code))
+        self.addCleanup(self.call, "CONFIG", "SET", "client-output-buffer-limit", "pubsub 32mb 8mb 60")
+        self.call("CONFIG", "SET", "client-output-buffer-limit", "pubsub 1kb 0 0")
+        with subscribe(url, ADMIN) as feed:
+            self.call("PUBLISH", "news", "x" * 100_000)
+            *_, error = feed
+            self.assertEqual((error["code"], "client-output-buffer-limit" in error["detail"]), ("lost", True))
+        # On a busy machine, the server's limit could be reached before the gateway has filled its backlog.
+        self.call("CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 0 0")
         with subscribe(url, ADMIN) as feed, self.gateway.server.client() as client:
             until("the unread feed is dropped", lambda: 0 in [client.call("PUBLISH", "news", "x" * 100_000) for _ in range(50)], 60)
             first, *_, error = (event for event in feed if event.get("items") != [])

@@ -1,7 +1,7 @@
 //! `/v1/messages` and `/v1/monitor`: pub/sub messages and executed commands, as server-sent events.
 //!
-//! The server neither limits a gateway connection's output nor closes it when its user loses access. A feed therefore reads without
-//! pause into a bounded backlog, and checks the caller's credentials and permission again before it sends each batch.
+//! The server neither limits the output of the gateway's monitor nor closes a feed when its user loses access. A feed therefore reads
+//! without pause into a bounded backlog, and checks the caller's credentials and permission again before it sends each batch.
 
 use super::error::ApiError;
 use super::input::{QueryParams, Session, query_bytes};
@@ -132,6 +132,10 @@ async fn receive(mut connection: Exclusive, backlog: &Mutex<Backlog>) -> ApiErro
     loop {
         let item = match connection.next().await.and_then(parse) {
             Ok(item) => item,
+            Err(PoolError::Lost) => {
+                let detail = "the server closed the feed: it exceeded client-output-buffer-limit or was killed, or the node has stopped";
+                return ApiError::new(StatusCode::BAD_GATEWAY, "lost", detail);
+            }
             Err(error) => return error.into(),
         };
         let mut backlog = lock(backlog);
