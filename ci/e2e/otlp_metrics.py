@@ -36,10 +36,18 @@ def point(metric: Any, kind: str, label: str) -> Any:
     return next((each for each in metric[kind]["dataPoints"] if each["attributes"][0]["value"]["stringValue"] == label), {})
 
 
+def the_environment_can_turn_the_export_off(flags: list[str]) -> None:
+    for environment in ({"OTEL_SDK_DISABLED": "true"}, {"OTEL_METRICS_EXPORTER": "none"}):
+        with Server([os.environ["COREWHEEL"], "server"], extra=flags, env=environment) as server:
+            wait_for("the notice", lambda: "not exporting metrics" in server.log())
+    assert not Collector.has_refused
+
+
 def main() -> None:
     collector = HTTPServer((LOOPBACK, 0), Collector)
     threading.Thread(target=collector.serve_forever, daemon=True).start()
     flags = ["--otlp-endpoint", f"http://{LOOPBACK}:{collector.server_port}", "--otlp-metrics-every-s", "1"]
+    the_environment_can_turn_the_export_off(flags)
     environment = {"OTEL_EXPORTER_OTLP_METRICS_HEADERS": "x-key=a%20b", "OTEL_RESOURCE_ATTRIBUTES": "zone=a"}
     with Server([os.environ["COREWHEEL"], "server"], extra=flags, env=environment) as server, server.client() as client:
         for number in range(20):

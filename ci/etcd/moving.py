@@ -5,6 +5,7 @@ import os
 import random
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +14,8 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, prefix, process, reference, replicated, revision, standalone
-from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
+from judge.replica_set import LOOPBACK, TIMEOUT_S, reserve_ports, wait_for
+from kubernetes.control_plane import issue_certificate
 
 COREWHEEL = os.environ["COREWHEEL"]
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -150,11 +152,37 @@ def credentials_and_quotas_apply(source: Etcd) -> None:
         assert state(Etcd(default.port, namespace="tenant")) == state(source.login("root", "secret")) and not state(default)
 
 
+def tls_mistakes_are_explained() -> None:
+    with tempfile.TemporaryDirectory() as directory, standalone(COREWHEEL) as (server, target):
+        issue_certificate(Path(directory), f"IP:{LOOPBACK}")
+        authority, cert, key = (f"{directory}/{name}" for name in ("ca.crt", "tls.crt", "tls.key"))
+        port = reserve_ports()
+        address, peer = f"{LOOPBACK}:{port}", f"http://{LOOPBACK}:{port + 1}"
+        etcd = f"""etcd --data-dir {directory}/data --listen-client-urls https://{address} --advertise-client-urls https://{address}
+            --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster default={peer}
+            --cert-file {cert} --key-file {key} --trusted-ca-file {authority} --client-cert-auth"""
+        trust, identity = ["--cacert", authority], ["--cert", cert, "--key", key]
+
+        def importing(scheme: str, *flags: str) -> list[str]:
+            return [COREWHEEL, "import", f"{scheme}://{address}", "--to", f"{LOOPBACK}:{server.port}", *flags]
+
+        with process(etcd.split()):
+            put = ["etcdctl", "--endpoints", address, *trust, *identity, "put", "/key", "value"]
+            wait_for("etcd", lambda: subprocess.run(put, capture_output=True, check=False).returncode == 0)
+            assert "write etcd:// or etcds://" in run(importing("https"), 2)
+            assert "TLS options require etcds://" in run(importing("etcd", *trust), 2)
+            assert "write etcds://" in run(importing("etcd"), 1)
+            assert "pass --cert and --key" in run(importing("etcds", *trust), 1)
+            run(importing("etcds", *trust, *identity))
+        assert target.count(b"/key") == 1
+
+
 def main() -> None:
     for case in (a_busy_source_is_followed_across_a_failover, large_revisions_and_compactions_are_survived, credentials_and_quotas_apply):
         with reference() as members:
             case(*members.values())
         print("ok", case.__name__)
+    tls_mistakes_are_explained()
 
 
 if __name__ == "__main__":

@@ -80,7 +80,7 @@ class OneNode(unittest.TestCase):
             ("invalid WebAssembly module", LIMITER[:-9]),
             ("wat2wasm", library("limiter", b"(module)")),
             ("no function missing", library("limiter", sample("limiter"), "no-writes=missing")),
-            ("Invalid metadata", library("limiter", sample("limiter"), "fast=used")),
+            ("expected a flag and its functions", library("limiter", sample("limiter"), "flags=no-writes")),
             ("No functions registered", library("limiter", assemble(""))),
             ("imports env.open", library("limiter", assemble('(import "env" "open" (func)) (func (export "f"))'))),
             ("Function allow already exists", b"#!lua name=other\nredis.register_function('allow', function() end)"),
@@ -89,6 +89,24 @@ class OneNode(unittest.TestCase):
         self.assertEqual(self.call("FUNCTION", "DUMP"), before)
         self.call("FUNCTION", "RESTORE", before, "FLUSH")
         self.assertEqual(self.call("FCALL", "used", 1, "a"), 0)
+
+    def test_messages_are_one_line_and_errors_have_a_code(self) -> None:
+        fields = r"""
+            (import "corewheel" "log" (func $log (param i32 i32)))
+            (import "corewheel" "fail" (func $fail (param i32 i32)))
+            (memory (export "memory") 1)
+            (data (i32.const 0) "NOT a\nword")
+            (func (export "note") (call $log (i32.const 0) (i32.const 10)))
+            (func (export "coded") (call $fail (i32.const 0) (i32.const 10)))
+            (func (export "plain") (call $fail (i32.const 1) (i32.const 9)))"""
+        self.call("FUNCTION", "LOAD", library("messages", assemble(fields)))
+        self.call("FCALL", "note", 0)
+        self.call("EVAL", r"redis.log(redis.LOG_WARNING, 'from\nLua')", 0)
+        wait_for("the log", lambda: "messages.note: NOT a word" in self.node.log() and "from Lua" in self.node.log())
+        self.assert_refused("^NOT a word", "FCALL", "coded", 0)
+        self.assert_refused("^ERR OT a word", "FCALL", "plain", 0)
+        self.call("FUNCTION", "LOAD", "REPLACE", library("messages", assemble(fields.replace('(export "memory")', ""))))
+        self.assert_refused("exports no `memory`", "FCALL", "note", 0)
 
     def test_a_fault_discards_the_instance(self) -> None:
         with self.node.client() as client:

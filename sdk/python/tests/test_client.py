@@ -46,6 +46,7 @@ class ClientTest(unittest.TestCase):
         self.fails("UNAVAILABLE.*certificate", lambda: Client(os.environ["SDK_TLS_URLS"], retry_ms=0).call("PING"))
         self.fails("NOAUTH", lambda: Client(URLS, password="wrong").queue("q").work(lambda _: None))
         self.fails("NOPERM", lambda: self.client.call("CONFIG", "RESETSTAT"))
+        self.fails("ERR TTL", lambda: self.client.call("LEASE.GRANT", "1500.0"))
         self.assertRaisesRegex(ValueError, "namespace", Client, URLS + "shop")
 
     def test_node_priorities(self) -> None:

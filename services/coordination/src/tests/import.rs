@@ -40,7 +40,9 @@ fn the_store_makes_no_revision_of_its_own_until_the_end() {
         check(&mut host, &format!("{write} => IMPORTING"));
     }
     host.advance(9000);
+    assert!(host.run("KV.STATUS").contains("importing=1"));
     check(&mut host, "KV.IMPORT END => [51 1]");
+    assert!(host.run("KV.STATUS").contains("importing=0"));
     host.advance(1900);
     check(&mut host, "KV.GET b => [b 2 30 50 2 7]");
     host.advance(200);
