@@ -80,6 +80,11 @@ def backup_and_restore(cluster: ShardedCluster, folder: Path) -> None:
     assert backup in subprocess.check_output([COREWHEEL, "backup", "list", "--from", folder / "store"], text=True)
     restore = [COREWHEEL, "restore", "--from", str(folder / "store"), "--dir", str(folder / "restored")]
     assert "add --cluster" in subprocess.run(restore, capture_output=True, text=True, check=False).stderr
+    assert "with 2 groups" in subprocess.run([*restore, "--backup", backup], capture_output=True, text=True, check=False).stderr
+    group = folder / "store/groups/main"
+    [part] = subprocess.check_output([COREWHEEL, "backup", "list", "--json", "--from", group], text=True).splitlines()
+    single = [COREWHEEL, "restore", "--from", str(group), *restore[-2:], "--cluster", "--backup", json.loads(part)["id"]]
+    assert "leave out --cluster" in subprocess.run(single, capture_output=True, text=True, check=False).stderr
     subprocess.run([*restore, "--cluster"], capture_output=True, check=True)
     copy = ShardedCluster(COREWHEEL, nodes=1, password=cluster.first.password)
     other = copy.create_group("g1", 2)

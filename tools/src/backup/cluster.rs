@@ -75,6 +75,9 @@ impl Manifest {
 
     pub(super) fn read_unchecked(store: &Store, id: Option<&str>) -> Result<Manifest, ToolError> {
         let found = ids(store)?.into_iter().rfind(|each| id.is_none_or(|id| each == id));
+        if found.is_none() && catalogs(store)?.iter().any(|catalog| Some(catalog.id.as_str()) == id) {
+            return Err(ToolError::usage("the backup is of one group, not of a sharded cluster; leave out --cluster"));
+        }
         let id = found.ok_or_else(|| {
             ToolError::new(format!("no such cluster backup in {}; see `corewheel backup list`", store.place("").trim_end_matches('/')))
         })?;

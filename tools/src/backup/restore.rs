@@ -101,6 +101,10 @@ fn restore_to(options: &RestoreOptions, marker: Option<&Marker>) -> Result<(), T
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| ToolError::usage(unusable.to_string()))?;
     let store = Store::open(&options.from)?;
     let catalogs = catalogs(&store)?;
+    if let Some(Ok(manifest)) = options.backup.as_deref().map(|id| super::cluster::Manifest::read_listed(&store, id)) {
+        let count = manifest.groups.len();
+        return Err(ToolError::usage(format!("the backup is of a sharded cluster with {count} groups; add --cluster")));
+    }
     if catalogs.is_empty() && !super::cluster::group_names(&store)?.is_empty() {
         return Err(ToolError::usage("the store holds backups of a sharded cluster; add --cluster"));
     }
