@@ -70,13 +70,16 @@ class Pod:
             self._reap(self.process.wait())
         container, phase = self.pending[0], "Running"
         state: dict[str, Any] = {"running": {}} if self.process else {"waiting": {"reason": "Starting"}}
+        if not self.process and self.exit and self.exit["terminated"]["exitCode"]:
+            state = {"waiting": {"reason": "CrashLoopBackOff"}}
         if self.exit and self.spec["restartPolicy"] == "Never":
             state, phase = self.exit, "Failed" if self.exit["terminated"]["exitCode"] else "Succeeded"
         elif not self.process and time.monotonic() >= self.restart_at:
             try:
                 self._start(container)
             except (ApiError, LookupError) as error:
-                state, phase = {"waiting": {"message": str(error)}}, "Pending"
+                reason = "ErrImagePull" if container["image"] not in IMAGES else "ContainerCreating"
+                state, phase = {"waiting": {"reason": reason, "message": str(error)}}, "Pending"
         probe = self.main.get("readinessProbe")
         self.is_ready = "running" in state and (not probe or self.request("GET", probe["httpGet"]["path"])[0] == 200)
         status = [{"name": container["name"], "state": state, "lastState": self.exit, "ready": self.is_ready}]
@@ -100,8 +103,8 @@ class Pod:
         if container["image"] not in IMAGES:
             raise LookupError(f"cannot pull {container['image']}")
         root = self.plane.root
-        self.volumes = {volume["name"]: self._volume(volume) for volume in self.spec["volumes"]}
-        mounts = [part for mount in container["volumeMounts"] for part in (self.volumes[mount["name"]], mount["mountPath"])]
+        self.volumes = {volume["name"]: self._volume(volume) for volume in self.spec.get("volumes", [])}
+        mounts = [part for mount in container.get("volumeMounts", []) for part in (self.volumes[mount["name"]], mount["mountPath"])]
         variables = self._variables(container)
         arguments = [expand(word, variables) for word in container.get("command", ["corewheel"]) + container.get("args", [])]
         launcher = ["unshare", "--mount", "bash", Path(__file__).with_name("container"), root / "rootfs"]
@@ -124,6 +127,9 @@ class Pod:
         cpus = sorted(os.sched_getaffinity(0))
         variables |= {"COREWHEEL_BIND": self.address, "COREWHEEL_DIR": "/data", "COREWHEEL_IO": "epoll"}
         variables["COREWHEEL_CORES"] = str(cpus[int(self.address.rpartition(".")[2]) % len(cpus)])
+        for entry in container.get("envFrom", []):
+            data = self.plane.call("GET", f"{self.api}/secrets/{entry['secretRef']['name']}")["data"]
+            variables |= {name: base64.b64decode(value).decode() for name, value in data.items()}
         for entry in container.get("env", []):
             match entry.get("valueFrom"):
                 case None:

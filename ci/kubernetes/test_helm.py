@@ -4,6 +4,7 @@ from kubernetes.case import Case
 from kubernetes.workload import Workload
 
 RELEASE = """corewheel packaging/kubernetes/chart --set replicaSet.enabled=true,drainSeconds=0,settings.sql-port=5433
+    --set settings.peer-stall-ms=9000
     --set encryption.existingSecret=keys,serviceAccount.create=true"""
 
 
@@ -23,6 +24,10 @@ class Helm(Case):
         _, settings = self.members()[0].request("GET", "/v1/config?name=encryption-key-file", None, workload.password)
         self.assertIn("/run/secrets/encryption/keys", str(settings))
         self.command(f"helm upgrade {RELEASE}")
+        before = self.api("GET", "statefulsets/corewheel", group="apis/apps/v1")["spec"]
+        self.assertRaisesRegex(AssertionError, "pre-upgrade", self.command, f"helm upgrade {RELEASE} --set settings.timeuot=1")
+        self.assertTrue(any("did you mean timeout?" in pod.output for pod in self.kubelet.pods.values()))
+        self.assertEqual(self.api("GET", "statefulsets/corewheel", group="apis/apps/v1")["spec"], before)
         self.command("helm uninstall corewheel")
         self.wait("the members to stop", lambda: not self.members())
         self.command(f"helm install {RELEASE}")

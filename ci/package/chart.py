@@ -56,7 +56,6 @@ GOOD = {
 BAD = {
     "replicas": {"replicas": 3},
     "pattern": {"persistence": {"size": "much"}},
-    "requirepass": {"settings": {"requirepass": "secret"}},
     "maximum": {"podDisruptionBudget": {"maxUnavailable": 2}},
 }
 

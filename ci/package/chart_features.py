@@ -1,6 +1,7 @@
 """Renders the Helm chart with every port and extension, and with values that it must reject."""
 
 import importlib
+import json
 import sys
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ VALUES: dict[str, Any] = {
 REJECTED: list[tuple[dict[str, Any], str, str]] = [
     ({"settings": {"sql-port": 70000}}, "settings.sql-port", "below 65536"),
     ({"settings": {"sql-port": 2379, "etcd-port": "2379"}}, "settings.sql-port", "already used for settings.etcd-port"),
+    ({"settings": {"requirepass": "secret"}}, "settings.requirepass", "use the value auth"),
+    ({"settings": {"port": 7000}}, "settings.port", "fix this setting"),
     ({"extraEnv": [{"name": "A", "value": 1}]}, "extraEnv/0/value", "want string"),
     ({"extraVolumes": [{"name": "data"}]}, "extraVolumes", "already used"),
     ({"extraVolumeMounts": VALUES["extraVolumeMounts"]}, "extraVolumeMounts", "not in extraVolumes"),
@@ -29,8 +32,8 @@ REJECTED: list[tuple[dict[str, Any], str, str]] = [
 ]
 
 
-def render(values: dict[str, Any]) -> Any:
-    return importlib.import_module("helm_python").Chart.load(chart.CHART).render(values=values, name="corewheel", namespace="default")
+def render(values: dict[str, Any], name: str = "corewheel") -> Any:
+    return importlib.import_module("helm_python").Chart.load(chart.CHART).render(values=values, name=name, namespace="default")
 
 
 def check_features(replicated: bool) -> None:
@@ -53,6 +56,13 @@ def check_features(replicated: bool) -> None:
         assert VALUES[f"extra{value}"][0] in (pod | pod["containers"][0])[field]
 
 
+def check_names_stay_text() -> None:
+    secret = {"existingSecret": "12345"}
+    values = {"auth": secret | {"key": "12345"}, "replicaSet": secret | {"enabled": True}, "tls": {"secret": "12345"}}
+    text = json.dumps(chart.documents(render(values | {"persistence": {"storageClass": "12345"}}, name="12345")))
+    assert '"12345"' in text and ": 12345" not in text
+
+
 def check_rejections() -> None:
     for values, field, reason in REJECTED:
         try:
@@ -67,5 +77,6 @@ if __name__ == "__main__":
     chart.provide()
     check_features(replicated=False)
     check_features(replicated=True)
+    check_names_stay_text()
     check_rejections()
     print(f"chart: every port and extension is rendered, and {len(REJECTED)} bad values are rejected")

@@ -9,14 +9,14 @@ metadata:
   name: corewheel
   labels:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
     app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: corewheel
-      app.kubernetes.io/instance: corewheel
+      app.kubernetes.io/instance: "corewheel"
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -24,13 +24,13 @@ metadata:
   name: corewheel
   labels:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
     app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: corewheel
-      app.kubernetes.io/instance: corewheel
+      app.kubernetes.io/instance: "corewheel"
   policyTypes: [Ingress]
   ingress:
     - ports:
@@ -46,13 +46,13 @@ metadata:
   name: corewheel
   labels:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
     app.kubernetes.io/version: "0.2.0"
 spec:
   type: ClusterIP
   selector:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
   ports:
     - {name: resp, port: 6379, targetPort: resp}
 ---
@@ -62,7 +62,7 @@ metadata:
   name: corewheel-nodes
   labels:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: nodes
 spec:
@@ -71,7 +71,7 @@ spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
   ports:
     - {name: resp, port: 6379, targetPort: resp}
     - {name: http, port: 8379, targetPort: http}
@@ -82,7 +82,7 @@ metadata:
   name: corewheel
   labels:
     app.kubernetes.io/name: corewheel
-    app.kubernetes.io/instance: corewheel
+    app.kubernetes.io/instance: "corewheel"
     app.kubernetes.io/version: "0.2.0"
 spec:
   serviceName: corewheel-nodes
@@ -90,12 +90,12 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: corewheel
-      app.kubernetes.io/instance: corewheel
+      app.kubernetes.io/instance: "corewheel"
   template:
     metadata:
       labels:
         app.kubernetes.io/name: corewheel
-        app.kubernetes.io/instance: corewheel
+        app.kubernetes.io/instance: "corewheel"
         app.kubernetes.io/version: "0.2.0"
       annotations:
         prometheus.io/scrape: "true"
@@ -156,9 +156,9 @@ spec:
         - {name: temporary, emptyDir: {}} # SQL sorts and joins that spill
         - name: password
           secret:
-            secretName: corewheel
+            secretName: "corewheel"
             defaultMode: 0440
-            items: [{key: password, path: password}]
+            items: [{key: "password", path: password}]
   volumeClaimTemplates:
     - metadata:
         name: data

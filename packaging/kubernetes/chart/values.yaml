@@ -61,6 +61,7 @@ resources:
 persistence:
   # If false, data is lost when the pod is deleted.
   enabled: true
+  # Fixed at install time. To expand a volume, edit its claim.
   size: 10Gi
   # Defaults to the cluster's default storage class.
   storageClass: ""

@@ -10,7 +10,7 @@
 {{/* Selector labels. They are immutable for the lifetime of a release. */}}
 {{- define "corewheel.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end -}}
 
 {{- define "corewheel.labels" -}}

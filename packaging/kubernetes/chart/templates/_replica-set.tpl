@@ -21,7 +21,7 @@
 
 {{- define "corewheel.proxySelector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}-proxy
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end -}}
 
 {{/* Prefers different machines for the pods that have these labels. */}}

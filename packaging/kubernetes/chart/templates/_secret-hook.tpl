@@ -35,19 +35,8 @@ spec:
   ttlSecondsAfterFinished: 600
   template:
     spec:
-      restartPolicy: Never
       serviceAccountName: {{ $name }}
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      securityContext: {runAsNonRoot: true, runAsUser: 999, seccompProfile: {type: RuntimeDefault}}
-      containers:
-        - name: create
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [bash, -c, {{ .Files.Get "create-secrets.sh" | toJson }}, create-secrets]
+      {{- include "corewheel.hookPod" (list . "create-secrets") | nindent 6 }}
           args: {{ toJson $secrets }}
-          resources: {limits: {cpu: 100m, memory: 64Mi}}
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 {{- end -}}

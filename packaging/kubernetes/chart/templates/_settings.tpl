@@ -8,3 +8,15 @@
 {{- . -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The environment variable of a setting. Takes a list of its name and value. */}}
+{{- define "corewheel.variable" -}}
+{{- if has (first .) (list "bind" "dir" "port" "http-port") }}
+{{- fail (printf "settings.%s: the image and the chart fix this setting" (first .)) }}
+{{- end }}
+{{- $values := dict "requirepass" "auth" "requirepass-file" "auth" "drain-delay-s" "drainSeconds" }}
+{{- with get (merge $values (dict "tls-port" "tls" "tls-cert-file" "tls" "tls-key-file" "tls")) (first .) }}
+{{- fail (printf "settings.%s: use the value %s instead" (first $) .) }}
+{{- end -}}
+{name: COREWHEEL_{{ first . | upper | replace "-" "_" }}, value: {{ include "corewheel.setting" (last .) | quote }}}
+{{- end -}}

@@ -94,7 +94,7 @@ spec:
             - {name: COREWHEEL_PEER_SECRET_FILE, value: /run/secrets/peers/peer-secret}
             {{- end }}
             {{- range $name, $value := .Values.settings }}
-            - {name: COREWHEEL_{{ $name | upper | replace "-" "_" }}, value: {{ include "corewheel.setting" $value | quote }}}
+            - {{ include "corewheel.variable" (list $name $value) }}
             {{- end }}
             {{- if (.Values.encryption).existingSecret }}
             - {name: COREWHEEL_ENCRYPTION_KEY_FILE, value: /run/secrets/encryption/keys}
@@ -165,9 +165,9 @@ spec:
         - {name: temporary, emptyDir: {}} # SQL sorts and joins that spill
         - name: password
           secret:
-            secretName: {{ include "corewheel.secret" . }}
+            secretName: {{ include "corewheel.secret" . | quote }}
             defaultMode: 0440
-            items: [{key: {{ .Values.auth.key }}, path: password}]
+            items: [{key: {{ quote .Values.auth.key }}, path: password}]
         {{- with (.Values.encryption).existingSecret }}
         - name: encryption
           secret: {secretName: {{ quote . }}, defaultMode: 0440, items: [{key: {{ quote ($.Values.encryption.key | default "keys") }}, path: keys}]}
@@ -177,11 +177,11 @@ spec:
         {{- end }}
         {{- if .Values.tls.secret }}
         - name: tls
-          secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
+          secret: {secretName: {{ quote .Values.tls.secret }}, defaultMode: 0440}
         {{- end }}
         {{- if .Values.replicaSet.enabled }}
         - name: peers
-          secret: {secretName: {{ include "corewheel.peerSecret" . }}, defaultMode: 0440}
+          secret: {secretName: {{ include "corewheel.peerSecret" . | quote }}, defaultMode: 0440}
         {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data
@@ -194,7 +194,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources: {requests: {storage: {{ .Values.persistence.size }}}}
   {{- end }}
