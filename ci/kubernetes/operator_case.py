@@ -9,7 +9,7 @@ from kubernetes.workload import Workload
 
 GROUP = "apis/corewheel.io/v1alpha1"
 BASE = {"version": "0.2.0", "settings": {"drain-delay-s": 0}, "storage": {"className": "local"}}
-WARNINGS = ("InvalidSpec", "RequestFailed", "RetiredVolume", "VolumeLost")
+WARNINGS = ("InvalidSpec", "PodFailed", "RequestFailed", "RetiredVolume", "VolumeLost")
 
 
 class OperatorCase(Case):

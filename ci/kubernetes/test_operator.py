@@ -43,7 +43,7 @@ class Killed(OperatorCase):
         old = self.uids()
         # This passes the configuration check, but the server cannot start with it.
         self.patch(settings={"unixsocket": "/etc/socket"})
-        self.wait_reason("Waiting", "(?s)db-main-.*/etc/socket")
+        self.wait_reason("PodFailed", "(?s)db-main-.*/etc/socket")
         self.workload.check()
         self.assertEqual(self.condition("Available")["status"], "True")
         self.change(settings={"unixsocket": None})
@@ -149,16 +149,18 @@ class Killed(OperatorCase):
         after = self.workload.check()[-10:]
         self.workload.stop()
         self.delete()
+        self.submit(restore={"from": "/backups/db", "backup": backup, "raiseCounters": True}, **BACKUP_VOLUME, **spec)
+        self.wait_reason("InvalidSpec", "spec.restore: claim data-db-")
+        self.api("DELETE", "secrets/db-password")
         self.command("kubectl delete pvc --selector corewheel.io/cluster=db")
-        restore = {"from": "/backups/db", "backup": backup, "raiseCounters": True}
-        self.submit(restore=restore, passwordSecret="db-password", **BACKUP_VOLUME, **spec)
         if groups > 1:
             # Too few groups must not give an empty or partial cluster.
-            self.wait_reason("Waiting", "(?s)db-main-0: .*backup")
+            self.wait_reason("PodFailed", f"(?s)db-main-0: .*with {groups} groups")
             self.patch(groups=groups - 1)
             self.wait_reason("InvalidSpec", "spec.groups")
             self.patch(groups=groups)
         self.wait_reason("Ready")
+        self.workload.password = self.password("db-password")
         self.assertEqual(self.workload.missing(before + after), after)
 
         # A member that loses its volume later gets the current data, not the backup.
@@ -203,7 +205,7 @@ class Undisturbed(OperatorCase):
             ({"version": "0.1.0"}, "spec.version.*0.2.0 or later"),
             ({"groups": 65}, "spec.groups.*less than or equal to 64"),
             ({"group": 2}, "unknown field.*spec.group"),
-            ({"image": "corewheel:1"}, "spec.image.*should match"),
+            ({"image": "corewheel:1"}, "spec.image.*the tag is spec.version"),
             ({"ports": {"sql": 6379}}, "spec.ports.*must differ"),
             ({"storage": {"className": "other"}}, "spec.storage.className.*cannot be changed"),
             ({"settings": {"dir": "/"}}, "spec.settings.*set by the operator"),
@@ -213,6 +215,7 @@ class Undisturbed(OperatorCase):
             self.assertRaisesRegex(ApiError, pattern, self.patch, **spec)
         reported: list[tuple[dict[str, Any], str]] = [
             ({"tlsSecret": "absent"}, "spec.tlsSecret: there is no Secret absent"),
+            ({"container": {"envFrom": [{"secretRef": {"name": "absent"}}]}}, "spec.container: there is no Secret absent"),
             ({"backup": {"to": "s3://bucket/db", "schedule": "daily"}}, "spec.schedule.*5 fields"),
             ({"backup": {"to": "/unmounted", "schedule": "@daily"}}, "spec.backup.to.*volumeMounts"),
             ({"container": {"resources": {"limit": {}}}}, "resources.limit.*not declared"),
@@ -226,13 +229,26 @@ class Undisturbed(OperatorCase):
             self.patch(paused=True, **dict.fromkeys(spec))
         self.wait_reason("Paused")
         self.patch(paused=False, version="absent")
-        self.wait_reason("Waiting", "cannot pull corewheel:absent")
+        self.wait_reason("PodFailed", "cannot pull corewheel:absent")
         self.assertEqual(self.api("GET", "statefulsets/db-main", group="apis/apps/v1")["spec"], group)
         self.assertEqual(self.change(version="0.2.0", groups=1, settings={"drain-delay-s": 0}), [])
         self.assertEqual(self.uids(), uids)
         events = self.api("GET", "events?fieldSelector=involvedObject.kind=CorewheelCluster")["items"]
         self.assertCountEqual([event["reason"] for event in events if event["type"] == "Normal"], self.steps)
         self.assertEqual(sum(event["reason"] == "InvalidSpec" for event in events), len(reported))
+
+    def test_changed_secrets_and_requested_restarts(self) -> None:
+        self.create_secret("variables", {"COREWHEEL_TIMEOUT": "111"})
+        self.create(container={"envFrom": [{"secretRef": {"name": "variables"}}]})
+        for command in ['patch secret variables --patch {"stringData":{"COREWHEEL_TIMEOUT":"222"}}', "rollout restart statefulset/db-main"]:
+            old = self.uids()
+            self.command(f"kubectl {command}")
+            self.wait("all members to restart", lambda: not old & self.uids())  # noqa: B023
+            self.change()
+        self.assertEqual(self.steps.count("Restart"), 6)
+        self.assertIn("222", str(self.members()[0].request("GET", "/v1/config?name=timeout", None, self.workload.password)))
+        self.api("PATCH", "secrets/db-password", {"stringData": {"password": "another"}})
+        self.wait_reason("PodFailed", "refuses the password")
 
     def test_data_outlives_the_resource(self) -> None:
         self.create(groups=2, replicas=1)

@@ -3,10 +3,11 @@
 use anyhow::{Context, Result, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http_body_util::{BodyExt, Limited};
-use hyper::Request;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the server's own limit for administration.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(crate) struct WrongPassword;
+
+impl fmt::Display for WrongPassword {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("it refuses the password in the Secret; the server and the Secret must have the same one")
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {
@@ -68,7 +78,9 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, 
     let (head, body) = sender.send_request(request).await?.into_parts();
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| anyhow!(error))?.to_bytes();
     let reply = serde_json::from_slice::<Value>(&body);
-    if !head.status.is_success() {
+    if head.status == StatusCode::UNAUTHORIZED {
+        bail!(WrongPassword);
+    } else if !head.status.is_success() {
         bail!("{path} returned {}: {}", head.status, reply.unwrap_or_default()["detail"].as_str().unwrap_or_default());
     }
     Ok(reply?)

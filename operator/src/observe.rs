@@ -1,6 +1,6 @@
 //! Reads the [`State`] of a cluster from Kubernetes and from its members, without a cache.
 
-use crate::admin::Endpoint;
+use crate::admin::{Endpoint, WrongPassword};
 use crate::kubernetes::{Kubernetes, items, text};
 use crate::resource::{CLUSTER_LABEL, Cluster, DIGEST_ANNOTATION, GROUPS_MAX, REPLICAS_MAX, RETIRED_LABEL, gibibytes, group_name};
 use crate::state::{Claim, Group, Member, PartitionMap, Pod, Report, State, StatefulSet};
@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 const OBJECTS_MAX: u32 = 1000;
+/// What `kubectl rollout restart` sets in a pod template.
+const RESTART_ANNOTATION: &str = "kubectl.kubernetes.io/restartedAt";
 
 type Objects = BTreeMap<String, Value>;
 
@@ -26,6 +28,7 @@ pub(crate) async fn observe(kube: &Kubernetes, cluster: &Cluster) -> Result<Stat
 
     let mut names = BTreeSet::from([cluster.password_secret(), cluster.child("peers")]);
     names.extend(cluster.spec.tls_secret.iter().chain(&cluster.spec.encryption_secret).cloned());
+    names.extend(cluster.variable_secrets().map(|(name, _)| name.to_owned()));
     names.extend(pods.values().filter_map(tls_secret).map(str::to_owned));
     for name in names {
         if let Some(secret) = kube.api::<Secret>().get_opt(&name).await? {
@@ -38,11 +41,11 @@ pub(crate) async fn observe(kube: &Kubernetes, cluster: &Cluster) -> Result<Stat
         let claim = |ordinal| Some((ordinal, claim(claims.get(&format!("data-{}", cluster.pod_name(index, ordinal)))?)));
         let mut group = Group { index, claims: (0..REPLICAS_MAX).filter_map(claim).collect(), ..Group::default() };
         if let Some(spec) = sets.get(&cluster.child(&group_name(index))).map(|set| &set["spec"]) {
-            let (size, digest) = (spec["replicas"].as_u64().unwrap_or(0) as usize, digest_of(&spec["template"]));
+            let (size, template) = (spec["replicas"].as_u64().unwrap_or(0) as usize, &spec["template"]);
             ensure!(size <= REPLICAS_MAX, "the StatefulSet of group {} was scaled beyond {REPLICAS_MAX} replicas", group.name());
-            group.members = (0..size).map(|ordinal| member(cluster, &state, cluster.pod_name(index, ordinal), &pods, digest)).collect();
+            group.members = (0..size).map(|ordinal| member(cluster, &state, cluster.pod_name(index, ordinal), &pods, template)).collect();
             let claim_size = claim_size(&spec["volumeClaimTemplates"][0]).to_owned();
-            group.stateful_set = Some(StatefulSet { claim_size, template_digest: digest.to_owned() });
+            group.stateful_set = Some(StatefulSet { claim_size, template_digest: digest_of(template).to_owned() });
         }
         state.groups.push(group);
     }
@@ -72,7 +75,7 @@ fn claim_size(claim: &Value) -> &str {
     text(&claim["spec"]["resources"]["requests"]["storage"])
 }
 
-fn member(cluster: &Cluster, state: &State, name: String, pods: &Objects, digest: &str) -> Member {
+fn member(cluster: &Cluster, state: &State, name: String, pods: &Objects, template: &Value) -> Member {
     let mut member = Member { peer_address: cluster.peer_address(&name), name, ..Member::default() };
     let Some(pod) = pods.get(&member.name).filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) else {
         return Member { error: "its pod is missing or terminating".to_owned(), ..member };
@@ -82,12 +85,14 @@ fn member(cluster: &Cluster, state: &State, name: String, pods: &Objects, digest
     member.pod = Some(Pod {
         uid: text(&pod["metadata"]["uid"]).to_owned(),
         resource_version: text(&pod["metadata"]["resourceVersion"]).to_owned(),
-        is_outdated: digest_of(pod) != digest,
+        is_outdated: [DIGEST_ANNOTATION, RESTART_ANNOTATION]
+            .iter()
+            .any(|name| pod["metadata"]["annotations"][name] != template["metadata"]["annotations"][name]),
         is_running,
         is_ready: items(&pod["status"]["conditions"]).any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
     });
     match endpoint(cluster, state, pod) {
-        _ if !is_running => member.error = pod_problem(pod).to_owned(),
+        _ if !is_running => (member.error, member.has_failed) = (pod_problem(pod).to_owned(), has_failed(pod)),
         Ok(endpoint) => member.endpoint = Some(endpoint),
         Err(error) => member.error = error.to_string(),
     }
@@ -115,11 +120,21 @@ pub(crate) fn digest_of(object: &Value) -> &str {
     text(&object["metadata"]["annotations"][DIGEST_ANNOTATION])
 }
 
+fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    items(&pod["status"]["initContainerStatuses"]).chain(items(&pod["status"]["containerStatuses"]))
+}
+
+/// Whether a container keeps crashing, or cannot be pulled or configured.
+pub(crate) fn has_failed(pod: &Value) -> bool {
+    let mut reasons = containers(pod).map(|each| text(&each["state"]["waiting"]["reason"]));
+    reasons.any(|reason| ["BackOff", "Err", "Invalid"].iter().any(|word| reason.contains(word)))
+}
+
 /// Why a pod does not run: the output of a failed container, or a message from the kubelet or the scheduler.
 pub(crate) fn pod_problem(pod: &Value) -> &str {
     let status = &pod["status"];
-    let containers = items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
-    let states = containers.flat_map(|each| [&each["state"]["terminated"], &each["lastState"]["terminated"], &each["state"]["waiting"]]);
+    let states =
+        containers(pod).flat_map(|each| [&each["state"]["terminated"], &each["lastState"]["terminated"], &each["state"]["waiting"]]);
     states.chain([status]).chain(items(&status["conditions"])).find_map(|each| each["message"].as_str()).map_or("it is starting", str::trim)
 }
 
@@ -133,7 +148,7 @@ async fn read_reports(state: &mut State) -> Result<()> {
     for (member, request) in requests {
         match request.await? {
             Ok(report) => member.report = Some(report),
-            Err(error) => member.error = format!("{error:#}"),
+            Err(error) => (member.error, member.has_failed) = (format!("{error:#}"), error.is::<WrongPassword>()),
         }
     }
     Ok(())

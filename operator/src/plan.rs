@@ -137,6 +137,9 @@ fn obstacle(cluster: &Cluster, state: &State) -> Option<Decision> {
     if let Some(stalled) = state.groups.iter().find_map(|group| needs_user(cluster, state, group)) {
         return Some(stalled);
     }
+    if let Some((_, member)) = state.members().find(|(_, member)| member.has_failed) {
+        return Some(Decision::Stalled("PodFailed", format!("{}: {}", member.name, member.error)));
+    }
     // A member that is down explains the problems of the others.
     let problems = state.members().filter_map(|(group, member)| Some((member, group.problem(member)?)));
     if let Some((member, problem)) = problems.min_by_key(|(member, _)| member.report.is_some()) {

@@ -35,9 +35,13 @@ pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> Value {
     if let Some(backup) = &cluster.spec.restore {
         spec["initContainers"] = json!([restore(cluster, backup, group)]);
     }
-    // The server reads its certificate at startup, so a renewal must change the digest.
+    // The server reads its certificate and variables at startup, so a change must change the digest. The random peer secret keeps
+    // those who can read the digest from guessing a variable.
     let certificate = cluster.spec.tls_secret.as_ref().and_then(|name| state.secret(name, "tls.crt"));
-    json!({ "metadata": { "labels": labels, "annotations": { DIGEST_ANNOTATION: digest(&json!([spec, certificate])) } }, "spec": spec })
+    let salt = state.secret(&cluster.child("peers"), "peer-secret");
+    let variables: Vec<_> = cluster.variable_secrets().map(|(name, _)| (state.secrets.get(name), salt)).collect();
+    let digest = digest(&json!([spec, certificate, variables]));
+    json!({ "metadata": { "labels": labels, "annotations": { DIGEST_ANNOTATION: digest } }, "spec": spec })
 }
 
 fn server_env(cluster: &Cluster, group: usize) -> Vec<Value> {

@@ -4,7 +4,7 @@
 //! `corewheel config check` in a pod of its own, because only the requested version knows its settings.
 
 use crate::kubernetes::{Kubernetes, describe, items, name_of, text};
-use crate::observe::{digest_of, pod_problem};
+use crate::observe::{digest_of, has_failed, pod_problem};
 use crate::resource::{CLUSTER_LABEL, Cluster};
 use crate::state::State;
 use crate::step::{Decision, Step};
@@ -15,7 +15,7 @@ use std::path::Path;
 
 /// Returns `None` if everything is up to date.
 pub(crate) async fn decide(kube: &Kubernetes, cluster: &Cluster, state: &State) -> Result<Option<Decision>> {
-    if let Some(message) = missing_secret(cluster, state).or_else(|| unmounted_store(cluster)) {
+    if let Some(message) = missing_secret(cluster, state).or_else(|| unmounted_store(cluster)).or_else(|| used_volume(cluster, state)) {
         return Ok(Some(Decision::Stalled("InvalidSpec", message)));
     }
     let mut changed = Vec::new();
@@ -66,6 +66,9 @@ fn missing_secret(cluster: &Cluster, state: &State) -> Option<String> {
         ("spec.tlsSecret", cluster.spec.tls_secret.clone(), &["tls.crt", "tls.key", "ca.crt"]),
         ("spec.encryptionSecret", cluster.spec.encryption_secret.clone(), &["keys"]),
     ];
+    if let Some((name, _)) = cluster.variable_secrets().find(|(name, is_optional)| !is_optional && !state.secrets.contains_key(*name)) {
+        return Some(format!("spec.container: there is no Secret {name}"));
+    }
     required.into_iter().find_map(|(field, name, keys)| {
         let name = name?;
         let key = keys.iter().find(|key| state.secret(&name, key).is_none_or(str::is_empty))?;
@@ -83,6 +86,13 @@ fn unmounted_store(Cluster { spec, .. }: &Cluster) -> Option<String> {
     Some(format!("spec.{field}: {store} is not under any of spec.container.volumeMounts"))
 }
 
+/// A claim without any StatefulSet is from an earlier resource, and its data would be served instead of the backup's.
+fn used_volume(cluster: &Cluster, state: &State) -> Option<String> {
+    let is_new = cluster.spec.restore.is_some() && !state.is_founded && state.groups.iter().all(|group| group.stateful_set.is_none());
+    let claim = state.groups.iter().flat_map(|group| group.claims.values()).next().filter(|_| is_new)?;
+    Some(format!("spec.restore: claim {} exists; delete the cluster's claims to restore, or remove spec.restore to use them", claim.name))
+}
+
 async fn check_template(kube: &Kubernetes, cluster: &Cluster, state: &State, is_checked: bool) -> Result<Option<Decision>> {
     let manifest = manifests::check_pod(cluster, state);
     let Some(live) = read(kube, cluster, &manifest).await? else {
@@ -96,6 +106,7 @@ async fn check_template(kube: &Kubernetes, cluster: &Cluster, state: &State, is_
         _ if is_checked || digest_of(&live) != digest_of(&manifest) => Some(Decision::Run(Step::Delete(manifest))),
         "Succeeded" => None,
         "Failed" => Some(Decision::Stalled("InvalidSpec", message)),
+        _ if has_failed(&live) => Some(Decision::Stalled("PodFailed", message)),
         _ => Some(Decision::Wait(message)),
     })
 }

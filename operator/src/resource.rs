@@ -1,5 +1,6 @@
 //! The custom resource, and the names derived from it. `packaging/kubernetes/operator/crd.yaml` has its defaults and validation rules.
 
+use crate::kubernetes::items;
 use kube::api::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -94,6 +95,13 @@ impl Cluster {
 
     pub(crate) fn password_secret(&self) -> String {
         self.spec.password_secret.clone().unwrap_or_else(|| self.child("password"))
+    }
+
+    /// The Secrets from which `spec.container` takes variables, each with whether it is optional.
+    pub(crate) fn variable_secrets(&self) -> impl Iterator<Item = (&str, bool)> {
+        let list = |field| self.spec.container.get(field).into_iter().flat_map(items);
+        let sources = list("env").map(|entry| &entry["valueFrom"]["secretKeyRef"]).chain(list("envFrom").map(|entry| &entry["secretRef"]));
+        sources.filter_map(|source| Some((source["name"].as_str().filter(|name| !name.is_empty())?, source["optional"] == true)))
     }
 
     pub(crate) fn pod_name(&self, group: usize, ordinal: usize) -> String {

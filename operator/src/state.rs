@@ -53,6 +53,8 @@ pub(crate) struct Member {
     pub(crate) report: Option<Report>,
     /// Why there is no report.
     pub(crate) error: String,
+    /// The error is unlikely to pass by itself.
+    pub(crate) has_failed: bool,
 }
 
 #[derive(Default)]

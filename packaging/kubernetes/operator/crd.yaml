@@ -33,9 +33,6 @@ spec:
                 - rule: "!self.version.startsWith('0.1.')"
                   fieldPath: .version
                   message: must be 0.2.0 or later, because older members do not report whether they have caught up
-                - rule: "!has(self.restore) || has(self.passwordSecret)"
-                  fieldPath: .passwordSecret
-                  message: a restore needs the password that the backup has
                 - rule: "!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore"
                   fieldPath: .restore
                   message: can only be set when the resource is created
@@ -46,7 +43,13 @@ spec:
                   fieldPath: .encryptionSecret
                   message: cannot be added or removed, because all members need the same keys
               properties:
-                image: {type: string, default: corewheel, maxLength: 255, pattern: '^([^@\s]+/)?[a-z0-9._-]+$', description: Without a tag.}
+                image:
+                  type: string
+                  default: corewheel
+                  maxLength: 255
+                  x-kubernetes-validations:
+                    - rule: self.matches(r'^([^@\s]+/)?[a-z0-9._-]+$')
+                      message: must be an image's name without a tag or digest; the tag is spec.version
                 version: {type: string, pattern: '^\w[\w.-]{0,127}$', description: The image's tag.}
                 finalizeVersion: {type: string, maxLength: 128, description: Raises the feature level once all members run this version.}
                 groups: {type: integer, default: 1, minimum: 1, maximum: 64}
