@@ -78,12 +78,16 @@ function showPage() {
 /** @param {string} id */
 function showWhenLoaded(id) {
   const placeholder = h("p", { class: "loading", role: "status" }, "Loading…");
-  fill(main, placeholder);
+  fill(main, offline, placeholder);
   // A browser does not retry a module that has failed to load.
   const reload = button("Reload", () => location.reload(), "small");
   loadPage(id).then(
     () => placeholder.isConnected && (main === document.activeElement ? showAndFocusPage() : showPage()),
-    (error) => placeholder.replaceWith(errorMessage(error, reload)),
+    async (error) => {
+      if (await isReachable()) return placeholder.replaceWith(errorMessage(error, reload));
+      connection.addEventListener("restored", () => placeholder.isConnected && location.reload(), { once: true });
+      connection.dispatchEvent(new Event("lost"));
+    },
   );
 }
 
@@ -143,18 +147,21 @@ function showLogin() {
   login.querySelector("input")?.focus();
 }
 
+function isReachable() {
+  return fetch("/livez").then(
+    (response) => response.ok,
+    () => false,
+  );
+}
+
 connection.addEventListener("unauthorized", () => main.isConnected && showLogin());
 connection.addEventListener("lost", async () => {
   if (!offline.hidden) return;
   offline.hidden = false;
   do await new Promise((resolve) => setTimeout(resolve, RECONNECT_MS));
-  while (
-    !(await fetch("/livez").then(
-      (response) => response.ok,
-      () => false,
-    ))
-  );
+  while (!(await isReachable()));
   offline.hidden = true;
+  connection.dispatchEvent(new Event("restored"));
   refresh();
 });
 

@@ -79,6 +79,15 @@ test("actions that the user may not perform are disabled", async () => {
   await page.reload();
 });
 
+test("a page that is first opened during an outage appears afterwards", async () => {
+  await page.route(/\/livez|\/pages\/jobs\.js/, (route) => route.abort());
+  await open("/jobs");
+  await page.reload();
+  await see("Disconnected from the server");
+  await page.unrouteAll();
+  await page.getByRole("heading", { name: "Jobs", level: 1 }).waitFor();
+});
+
 test("login over TLS, and a server restart", async (context) => {
   const dir = mkdtempSync(`${tmpdir()}/console-`);
   context.after(() => rmSync(dir, { recursive: true }));
