@@ -165,8 +165,12 @@ func TestWatchesSurviveFailover(t *testing.T) {
 		for _, step := range []string{fault, "heal"} {
 			control(t, step)
 			must(client.Apply(ctx, id, corewheel.Event{Name: "GO", Key: fault + step, Payload: step}))
-			revision := must(client.Put(ctx, "f/key", nil))
-			equal(t, must(keys.Next())[0].Entry.ModRevision, revision)
+			// An election can leave a write's outcome unknown. With the condition, repeating it writes only once.
+			key := "f/" + fault + step
+			for code(client.PutIf(ctx, key, nil, 0)) == "unknown" {
+				t.Log("repeating the write of", key)
+			}
+			equal(t, must(keys.Next())[0].Entry.ModRevision, must(client.Get(ctx, key)).ModRevision)
 			for _, events := range [][]corewheel.MachineEvent{must(all.Next(ctx)), must(one.Next(ctx))} {
 				equal(t, []any{len(events), events[0].InstanceID, string(events[0].Payload)}, []any{1, id, `"` + step + `"`})
 			}
