@@ -277,11 +277,13 @@ class ActiveActive(unittest.TestCase):
             f"link {peer.peer_address} --namespace only-here": "it has no namespace 'only-here'",
             f"link {peer.peer_address} --force --expel-after 0": "after 1 to",
             f"link {peer.peer_address} --user app -a word": "NOPERM",
-            f"link 127.0.0.1:{peer.port}": "--peer-listen address?",
             "link nowhere": "HOST:PORT",
             "unlink us": "no link to 'us'",
         }.items():
             self.assertIn(cause, self.tool(eu, *line.split(), code=1).stderr)
+        # A client port answers the greeting only if its random bytes include a newline.
+        wrong_port = self.tool(eu, "link", f"127.0.0.1:{peer.port}", code=1).stderr
+        self.assertRegex(wrong_port, r"timed out; is that its --peer-listen address\?|peer protocol; check the port")
         self.assertEqual(status(eu), [])
 
         eu.call("MSET", "deleted", 1, "kept", 1)
