@@ -6,6 +6,8 @@ import itertools
 import json
 import os
 import random
+import socket
+import socketserver
 import subprocess
 import sys
 import tempfile
@@ -62,6 +64,13 @@ def converge(*clusters):
 
     wait_for("equal keys", are_equal)
     wait_idle(*clusters)
+
+
+class NotAPeer(socketserver.StreamRequestHandler):
+    def handle(self) -> None:
+        with contextlib.suppress(OSError):
+            self.wfile.write(b"-ERR unknown command\r\n" * 10)
+            self.rfile.read()
 
 
 class ActiveActive(unittest.TestCase):
@@ -270,6 +279,11 @@ class ActiveActive(unittest.TestCase):
         eu.call("NAMESPACE", "CREATE", "only-here")
         eu.call("KV.PUT", "key", "value")
         eu.call("ACL", "SETUSER", "app", "on", ">word", "~app:*", "+@all")
+        # A client port acts like either of these, depending on whether the random greeting includes a newline.
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        answering = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), NotAPeer))
+        threading.Thread(target=answering.serve_forever, daemon=True).start()
+        self.addCleanup(answering.shutdown)
         for line, cause in {
             f"link {stranger.live()[0].peer_address}": "peer secrets differ",
             f"link {own.peer_address} --force": "different --region names",
@@ -277,13 +291,12 @@ class ActiveActive(unittest.TestCase):
             f"link {peer.peer_address} --namespace only-here": "it has no namespace 'only-here'",
             f"link {peer.peer_address} --force --expel-after 0": "after 1 to",
             f"link {peer.peer_address} --user app -a word": "NOPERM",
+            f"link 127.0.0.1:{silent.getsockname()[1]}": "--peer-listen address?",
+            f"link 127.0.0.1:{answering.server_address[1]}": "peer protocol; check the port",
             "link nowhere": "HOST:PORT",
             "unlink us": "no link to 'us'",
         }.items():
             self.assertIn(cause, self.tool(eu, *line.split(), code=1).stderr)
-        # A client port answers the greeting only if its random bytes include a newline.
-        wrong_port = self.tool(eu, "link", f"127.0.0.1:{peer.port}", code=1).stderr
-        self.assertRegex(wrong_port, r"timed out; is that its --peer-listen address\?|peer protocol; check the port")
         self.assertEqual(status(eu), [])
 
         eu.call("MSET", "deleted", 1, "kept", 1)

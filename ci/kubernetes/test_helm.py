@@ -3,6 +3,7 @@
 from kubernetes.case import Case
 from kubernetes.workload import Workload
 
+# The settings hook must accept peer-stall-ms, although its own pod is not a member.
 RELEASE = """corewheel packaging/kubernetes/chart --set replicaSet.enabled=true,drainSeconds=0,settings.sql-port=5433
     --set settings.peer-stall-ms=9000
     --set encryption.existingSecret=keys,serviceAccount.create=true"""
