@@ -6,7 +6,7 @@
 //! such as those of `redis-benchmark`; inline commands are not counted and not answered.
 //!
 //! ```text
-//! cargo run --release -p benches --example floor -- --port 7999 --io uring
+//! cargo run --release -p benches -F examples --example floor -- --port 7999 --io uring
 //! ```
 
 use netio::options::Without;

@@ -21,6 +21,7 @@ pub struct Now {
 
 impl MonotonicNs {
     /// Nanoseconds since `earlier`, or zero if `earlier` is later.
+    #[inline]
     pub fn since(self, earlier: MonotonicNs) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -27,6 +27,8 @@ mod files;
 pub mod inherited_listeners;
 pub mod kernel;
 mod listener;
+#[doc(hidden)]
+pub mod native;
 pub mod options;
 pub mod placement;
 mod pool;

@@ -75,6 +75,7 @@ impl Classes {
     }
 
     /// Whether at least one class and one channel are enabled.
+    #[inline]
     pub fn tells(self) -> bool {
         let channels = Classes::BY_KEY.0 | Classes::BY_EVENT.0;
         self.0 & channels != 0 && self.0 & !channels != 0
@@ -216,14 +217,13 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
     }
     let Some((command, args)) = by else { return };
     let properties = command.properties();
-    match properties.transfer {
+    outcomes.sort_by_key(|outcome| match properties.transfer {
         // Emit the source before the destination, whichever changed first.
-        Transfer::Rename | Transfer::Member => outcomes.sort_by_key(|outcome| outcome.key != args.get(1)),
-        Transfer::ToDatabase => outcomes.sort_by_key(|outcome| outcome.fate != Some(Fate::Removed)),
+        Transfer::Rename | Transfer::Member => outcome.key != args.get(1),
+        Transfer::ToDatabase => outcome.fate != Some(Fate::Removed),
         // As in Redis, emit the push before the pop.
-        _ if command.spread == Spread::Move => outcomes.sort_by_key(|outcome| outcome.key != args.get(2)),
-        _ => {}
-    }
+        _ => command.spread == Spread::Move && outcome.key != args.get(2),
+    });
     for Outcome { db, key, is_new, fate, is_trimmed, has_ended_fields } in outcomes {
         let mut event = |class, name| emit(Event { class, name, db, key });
         if is_new {

@@ -652,6 +652,7 @@ impl Shard {
     }
 
     /// The statistics counters.
+    #[inline]
     pub fn counts(&self) -> &Counts {
         &self.counts
     }

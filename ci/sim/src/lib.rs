@@ -264,6 +264,8 @@ pub struct Client {
     id: ClientId,
     unsent: Vec<u8>,
     received: Vec<u8>,
+    /// The length of `received` when it last held only part of a reply. Parsing it again can wait until that changes.
+    partial_bytes: usize,
 }
 
 impl Client {
@@ -273,7 +275,7 @@ impl Client {
     }
 
     fn of(net: &SimNet, id: ClientId) -> Client {
-        Client { net: net.clone(), id, unsent: Vec::new(), received: Vec::new() }
+        Client { net: net.clone(), id, unsent: Vec::new(), received: Vec::new(), partial_bytes: 0 }
     }
 
     /// Sends a command line of space-separated arguments, quoted where needed.
@@ -316,13 +318,19 @@ impl Client {
 
     /// Takes the next reply, if it has arrived completely.
     pub fn take_reply(&mut self) -> Option<Value> {
+        if self.received.len() == self.partial_bytes {
+            return None;
+        }
+        self.partial_bytes = self.received.len();
         let (value, length) = Value::take(&self.received).unwrap_or_else(|garbled| panic!("{garbled}"))?;
         self.received.drain(..length);
+        self.partial_bytes = 0;
         Some(value)
     }
 
     /// Takes all received bytes without parsing them.
     pub fn take_bytes(&mut self) -> Vec<u8> {
+        self.partial_bytes = 0;
         std::mem::take(&mut self.received)
     }
 

@@ -800,6 +800,3 @@ fn matches_seen(stored: Option<&Stored>, seen: Option<&Seen>, clock_ms: u64) -> 
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

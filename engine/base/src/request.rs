@@ -36,6 +36,7 @@ impl Request {
     }
 
     /// Its arguments.
+    #[inline]
     pub fn args(&self) -> Args<'_> {
         Args::new(&self.bytes, &self.spans)
     }
@@ -47,6 +48,7 @@ impl Request {
     }
 
     /// Whether it may read keys that it does not name, on any core.
+    #[inline]
     pub fn may_read_undeclared_keys(&self) -> bool {
         may_read_undeclared_keys(self.command, self.args())
     }

@@ -29,6 +29,7 @@ impl SlotMap {
     }
 
     /// How many cores there are.
+    #[inline]
     pub fn core_count(self) -> u16 {
         self.core_count
     }

@@ -10,7 +10,8 @@ use crate::shared_state::SharedState;
 use base::host_memory::default_bytes_max;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
-use netio::{Facts, Kernel, Listen};
+use netio::native::Native;
+use netio::{Backend, Facts, Kernel, Listen, Options};
 use persistence::recovery::RecoveryError;
 use persistence::replica_state::StateFile;
 use persistence::snapshot::AfterSave;
@@ -100,6 +101,13 @@ enum WorkerEvent<W> {
 }
 
 impl Server {
+    /// Starts a server on io_uring or epoll. Unlike [`Server::start`], this does not compile the event loop into the caller's crate.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn start_native(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
+        Server::start(settings, move |_| Native::open(&backend, Options::default()).map_err(|error| error.to_string()))
+    }
+
     /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
     pub fn start<K, F>(settings: Settings, open: F) -> Result<Server, ServerError>
     where

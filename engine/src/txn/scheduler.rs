@@ -1,6 +1,7 @@
 //! Runs work on this shard in the global request order, or queues it in the [lock table](crate::txn::lock_table).
 
 use crate::exec::executor::Executor;
+use crate::replica_set::Member;
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
@@ -10,6 +11,7 @@ use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::wire::Args;
+use std::ops::Range;
 
 /// The keys that a command names.
 pub(crate) fn named_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
@@ -60,7 +62,7 @@ impl Waiter {
     }
 
     /// Whether it must wait for cold values or for spilling. Starts the reads of its declared keys.
-    fn awaits_disk(&self, executor: &Executor) -> bool {
+    fn awaits_disk(&self, executor: &Executor, member: &Member, partitions: &Range<u16>) -> bool {
         match self {
             Waiter::Own(.., request) | Waiter::Ask(.., request) => executor.awaits_disk(request.command, request.args(), request.db),
             Waiter::Part(core, txn) => {
@@ -73,7 +75,8 @@ impl Waiter {
                 }
                 _ => false,
             },
-            Waiter::Query(..) | Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
+            Waiter::Replay(total) => executor.shard.spills() && member.replay_awaits_disk(*total, &executor.shard, partitions),
+            Waiter::Query(..) | Waiter::Barrier | Waiter::Fence(_) => false,
         }
     }
 
@@ -117,7 +120,7 @@ impl<K: Kernel> Core<K> {
         // This comes first, so that the reads of all waiters overlap.
         if let Some(spiller) = &mut self.spiller
             && !self.transfer.is_busy()
-            && work.awaits_disk(&self.executor)
+            && work.awaits_disk(&self.executor, &self.member, &self.placement.partitions_of(self.id))
         {
             spiller.note_waiter(&self.executor.shard);
             return self.executor.holds.enqueue(work);

@@ -46,6 +46,8 @@ mod pacing;
 mod pubsub;
 /// WAL recovery and corruption detection.
 mod recovery;
+/// The generated pages in `docs/reference`.
+mod references;
 /// Replay reproduces execution, whatever the clocks do.
 mod replay_clock;
 /// Replication to Redis replicas.
@@ -66,6 +68,8 @@ mod shutdown;
 mod slowlog;
 /// Snapshots: concurrent writes, retention, recovery and WAL truncation.
 mod snapshots;
+/// Startup on the real kernel.
+mod starting;
 /// Versioned stores and the coordination commands.
 mod stores;
 /// Users and namespaces across crashes and configuration changes.

@@ -16,9 +16,9 @@ use wire::{
 /// Code generated from `proto/kvstore.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub(super) mod wire {
-    tonic::include_proto!("kvstore.v1");
+    include!("../../proto/generated/kvstore.v1.rs");
     /// File descriptors for reflection.
-    pub(crate) const FILES: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kvstore.bin"));
+    pub(crate) const FILES: &[u8] = include_bytes!("../../proto/generated/kvstore.bin");
 }
 
 /// Maximum keys per call.

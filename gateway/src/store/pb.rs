@@ -3,22 +3,22 @@
 #![allow(missing_docs, dead_code, clippy::enum_variant_names, reason = "generated code")]
 
 mod mvccpb {
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
+    include!("../../proto/generated/mvccpb.rs");
 }
 mod etcdserverpb {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
+    include!("../../proto/generated/etcdserverpb.rs");
 }
 mod v3lockpb {
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+    include!("../../proto/generated/v3lockpb.rs");
 }
 mod v3electionpb {
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+    include!("../../proto/generated/v3electionpb.rs");
 }
 
 pub use {etcdserverpb::*, mvccpb::*, v3electionpb::*, v3lockpb::*};
 
 /// The encoded `FileDescriptorSet`.
-pub(crate) const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
+pub(crate) const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/etcd.bin");
 
 /// A header with only a revision.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {

@@ -7,7 +7,7 @@ use crate::clock::{MonotonicNs, Now, WallMs};
 use crate::kernel::{ConnId, ListenerId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
-use std::io;
+use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -264,7 +264,7 @@ impl Net {
     pub(super) fn client_received(&mut self, link: usize, bytes_max: usize) -> Vec<u8> {
         let arrived = &mut self.links[link].to_client.arrived;
         let count = arrived.len().min(bytes_max);
-        let bytes = arrived.drain(..count).collect();
+        let bytes = take_front(arrived, count);
         self.schedule_delivery(link, Direction::ToClient);
         bytes
     }
@@ -334,7 +334,7 @@ impl Net {
             return self.reset(link);
         }
         let pipe = state.pipe(direction);
-        pipe.arrived.extend(pipe.sending.drain(..bytes));
+        pipe.arrived.extend(take_front(&mut pipe.sending, bytes));
         pipe.end_arrived |= pipe.finished && pipe.sending.is_empty();
         // Both directions concern the server: it has data to receive, or space for a pending send.
         self.mark_ready(link);
@@ -551,7 +551,7 @@ impl Net {
     pub(super) fn server_receive(&mut self, link: usize, bytes_max: usize) -> Vec<u8> {
         let count = self.links[link].to_server.arrived.len().min(bytes_max);
         let count = self.shortened(count);
-        let bytes = self.links[link].to_server.arrived.drain(..count).collect();
+        let bytes = take_front(&mut self.links[link].to_server.arrived, count);
         self.record(&[4, self.now_ns, link as u64, count as u64]);
         self.schedule_delivery(link, Direction::ToServer);
         bytes
@@ -614,4 +614,11 @@ impl Pipe {
         let space = options.socket_bytes_max - self.arrived.len();
         self.sending.len().min(space).min(options.segment_bytes_max)
     }
+}
+
+/// Removes the first `count` bytes. This copies whole slices, where `drain` would copy byte by byte.
+fn take_front(queue: &mut VecDeque<u8>, count: usize) -> Vec<u8> {
+    let mut bytes = vec![0; count];
+    queue.read_exact(&mut bytes).expect("the queue has that many bytes");
+    bytes
 }

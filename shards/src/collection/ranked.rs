@@ -367,12 +367,19 @@ impl LargeValue for Ranked {
     }
 }
 
-/// Sorts members by score and then by bytes, as the packed encoding requires.
+/// Sorts members by score and then by bytes. No score is NaN, and -0 equals 0.
+pub(crate) fn sort_by_score(members: &mut [(&[u8], f64)]) {
+    members.sort_unstable_by(|(left, left_score), (right, right_score)| {
+        left_score.partial_cmp(right_score).expect("scores are never NaN").then_with(|| left.cmp(right))
+    });
+}
+
+/// The members in the order that the packed encoding requires.
 fn in_order(packer: &Packer) -> Packer {
-    let mut scored: Vec<(f64, &[u8])> = packer.pack().scored().map(|(member, score)| (score, member)).collect();
-    scored.sort_by(|left, right| left.partial_cmp(right).expect("scores are never NaN"));
+    let mut scored: Vec<(&[u8], f64)> = packer.pack().scored().collect();
+    sort_by_score(&mut scored);
     let mut sorted = Packer::default();
-    scored.into_iter().for_each(|(score, member)| sorted.push_scored(member, score));
+    scored.into_iter().for_each(|(member, score)| sorted.push_scored(member, score));
     sorted
 }
 

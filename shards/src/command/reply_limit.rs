@@ -15,6 +15,7 @@ pub(super) const TOO_LARGE: &str = "ERR the result is larger than 64 MiB plus fo
 impl Shard {
     /// The size beyond which a reply from this shard counts as repeating its data.
     #[doc(hidden)]
+    #[inline]
     pub fn reply_bytes_max(&self, db: Db) -> usize {
         BASE_BYTES + DATA_FACTOR * self.bytes_if_limited(db).unwrap_or_else(|| self.used_bytes())
     }

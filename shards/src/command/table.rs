@@ -593,6 +593,20 @@ mod tests {
     }
 
     #[test]
+    fn released_feature_levels_gain_no_commands() {
+        let released = include_str!("../../../ci/fixtures/released/9c5a79c/surface.txt");
+        for command in COMMANDS_BY_NUMBER.iter() {
+            let name = command.full_name;
+            let level = command.properties().level;
+            let is_released = released.lines().any(|line| line.strip_prefix("command ") == Some(name));
+            let is_replayed = matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE);
+            if is_replayed || level > FeatureLevel::OLDEST {
+                assert_eq!(level <= FeatureLevel::V5, is_released, "{name}: levels up to 5 have exactly the commands of 0.2.0");
+            }
+        }
+    }
+
+    #[test]
     fn resolves_commands_and_keys() {
         check("GET a", "get a");
         check("gEt a", "get a");

@@ -18,6 +18,7 @@ use super::structure::Family;
 use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer};
+use crate::collection::ranked::sort_by_score;
 use crate::collection::stream::{EntryId, NodeLimits, Stream, Toward};
 use crate::number;
 use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind};
@@ -491,8 +492,7 @@ fn sorted(packed: &[u8]) -> Option<Vec<u8>> {
     if members.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return None;
     }
-    // The sort is stable, so equal scores stay in lexicographic order. No score is NaN, and -0 equals 0.
-    members.sort_by(|(_, score), (_, other)| score.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal));
+    sort_by_score(&mut members);
     let mut packer = Packer::default();
     members.iter().for_each(|(member, score)| packer.push_scored(member, *score));
     Some(packer.finish())

@@ -69,14 +69,11 @@ pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8
             let [low, after @ ..] = after else { return None };
             let distance = ((control & 0x1F) << 8 | usize::from(*low)) + 1;
             let from = value.len().checked_sub(distance)?;
-            let length = length + 2;
-            if distance >= length {
-                value.extend_from_within(from..from + length);
-            } else {
-                // The reference overlaps its own output, so copy byte by byte.
-                for index in from..from + length {
-                    value.push(value[index]);
-                }
+            let end = value.len() + length + 2;
+            // A reference may overlap its own output. It then repeats, and each copy doubles what the next can take.
+            while value.len() < end {
+                let copy_bytes = (end - value.len()).min(value.len() - from);
+                value.extend_from_within(from..from + copy_bytes);
             }
             rest = after;
         }

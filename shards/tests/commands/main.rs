@@ -1,4 +1,4 @@
-//! Tests of every shard command through its replies.
+//! Tests of every shard command through its replies, and of the formats that commands read.
 //!
 //! Most cases are data: `scripts/*.script` lists requests with their expected replies. Model-based tests cover properties that hold for all
 //! inputs.
@@ -7,9 +7,11 @@ mod any_words; // every command with arbitrary arguments
 mod bits; // bit and range commands against naive models
 mod defrag; // defragmentation frees pages and changes no data
 mod fields; // hash field expiry against a map model
+mod fuzz; // every parser of untrusted input
 mod lists; // list commands against a deque model, in every encoding
 mod moves; // big collections change shards without being copied
 mod ranking; // sorted sets of all sizes against a map model
+mod rdb; // RDB files
 mod replay; // replaying the WAL reproduces the data
 mod scan; // SCAN guarantees under concurrent changes
 mod script; // the script runner and the test session

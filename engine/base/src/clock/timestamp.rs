@@ -74,6 +74,11 @@ pub fn name(ms: u64) -> String {
     show(ms).replace([':', '-'], "").replace('.', "")
 }
 
+/// Whether `text` has the form of a [`name`].
+pub fn is_name(text: &str) -> bool {
+    text.replace(|character: char| character.is_ascii_digit(), "0") == "00000000T000000000Z"
+}
+
 /// Parses a duration such as `7d`, `12h`, `30m`, `90s` or `5 minutes` into milliseconds.
 pub fn parse_span(text: &str) -> Option<u64> {
     let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);

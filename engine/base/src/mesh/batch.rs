@@ -101,6 +101,7 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Appends a message that references `bytes` of external data.
+    #[inline]
     pub fn put_heavy(&mut self, item: M, bytes: usize) {
         self.external_bytes += bytes;
         self.items.push(item);
@@ -168,12 +169,14 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Appends `data`, and the message that `describe` builds from its range.
+    #[inline]
     pub fn put_data(&mut self, data: &[u8], describe: impl FnOnce(Range<usize>) -> M) {
         self.items.push(describe(self.bytes.len()..self.bytes.len() + data.len()));
         self.bytes.extend_from_slice(data);
     }
 
     /// The bytes that [`MessageBatch::put_data`] appended.
+    #[inline]
     pub fn data(&self, range: Range<usize>) -> &[u8] {
         &self.bytes[range]
     }

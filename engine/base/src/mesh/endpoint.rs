@@ -243,6 +243,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Whether any core is congested with this core's requests or pushes.
+    #[inline]
     pub fn any_congested(&mut self) -> bool {
         self.dirty.iter().any(|core| self.is_congested(core) || self.has_push_backlog(core))
     }
@@ -534,6 +535,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         outgoing + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>() + self.push_bytes(self.me)
     }
 
+    #[inline]
     fn inbox(&self, core: CoreId) -> &Inbox<M> {
         &self.inboxes[usize::from(core.0)]
     }

@@ -82,6 +82,7 @@ impl Wal {
     }
 
     /// Whether [`Wal::close`] was called.
+    #[inline]
     pub fn is_closing(&self) -> bool {
         self.writer.as_ref().is_some_and(Writer::is_ending) || self.replicated.as_ref().is_some_and(|log| log.is_closing)
     }
@@ -145,6 +146,7 @@ impl Wal {
     }
 
     /// Logs the clock if a key or field has expired since it was last logged.
+    #[inline]
     pub fn log_expiry(&mut self, state: &mut ShardState<'_>, now_ms: u64) {
         if self.has_unlogged_expiry(state.shard) && (!state.wal_buffer.is_on() || state.wal_buffer.tick(now_ms)) {
             self.expired_logged = expired_count(state.shard);

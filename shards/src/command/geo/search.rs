@@ -210,10 +210,8 @@ impl Query {
             }
         }
         // `COUNT` without `ANY` implies nearest first.
-        match self.nearest_first.or((self.count > 0 && !self.any).then_some(true)) {
-            Some(true) => hits.sort_by(Hit::cmp_distance),
-            Some(false) => hits.sort_by(|left, right| right.cmp_distance(left)),
-            None => {}
+        if let Some(nearest_first) = self.nearest_first.or((self.count > 0 && !self.any).then_some(true)) {
+            hits.sort_by(|left, right| if nearest_first { left.cmp_distance(right) } else { right.cmp_distance(left) });
         }
         if self.count > 0 {
             hits.truncate(self.count);

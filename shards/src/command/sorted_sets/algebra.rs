@@ -1,11 +1,11 @@
 //! Union, intersection and difference of sorted sets. Members of plain sets have a score of 1.
 
 use super::super::Call;
+use crate::collection::ranked::sort_by_score;
 use crate::collection::sorted_set::SortedSet;
 use crate::collection::{Large, View};
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
-use std::cmp::Ordering;
 
 /// The set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,9 +106,7 @@ impl ScoredMembers {
     /// The members sorted by score, then lexicographically.
     fn sorted(&self) -> Vec<(&[u8], f64)> {
         let mut scored: Vec<(&[u8], f64)> = self.scored.iter().map(|(start, end, score)| (&self.bytes[*start..*end], *score)).collect();
-        scored.sort_unstable_by(|(member, score), (other, bound)| {
-            score.partial_cmp(bound).unwrap_or(Ordering::Equal).then_with(|| member.cmp(other))
-        });
+        sort_by_score(&mut scored);
         scored
     }
 }

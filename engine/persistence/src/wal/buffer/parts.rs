@@ -137,6 +137,7 @@ impl WalBuffer {
     }
 
     /// Whether [`WalBuffer::take_barriers`] would return any.
+    #[inline]
     pub fn has_new_barriers(&self) -> bool {
         self.cuts.framing.as_ref().is_some_and(|framing| !framing.unreported.is_empty())
     }

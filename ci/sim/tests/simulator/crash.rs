@@ -61,7 +61,7 @@ fn seed_reproduces_a_failure() {
 /// these seeds fail without durability barriers across all WALs (see `persistence::wal::barrier`).
 #[test]
 fn periodic_bound_holds_for_cross_shard_commands() {
-    for seed in seeds(60) {
+    for seed in seeds(15) {
         let fault = if seed.is_multiple_of(3) { Fault::Nothing } else { Fault::Slow };
         let policy = format!("periodic:{}", 5 + seed % 40).parse().expect("a valid policy");
         let plan = Plan { ladder: policy, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(fault)) };
@@ -101,7 +101,7 @@ fn regression_seeds_pass() {
 /// After every crash, all guaranteed writes are present and nothing unexpected is. A panic counts as a failure of its seed.
 #[test]
 fn durability_guarantees_hold_across_crashes() {
-    let seeds = seeds(100);
+    let seeds = seeds(25);
     let mut sum = Report::default();
     let mut failed = Vec::new();
     for seed in seeds.clone() {

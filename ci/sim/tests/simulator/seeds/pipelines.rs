@@ -4,6 +4,7 @@
 //! A request that the crash left unanswered may or may not be part of it.
 
 use super::{command, key, mixed_command, seeds, send};
+use crate::detection::detecting_seed;
 use base::fault_injection;
 use base::fault_injection::Bug;
 use netio::sim::{DiskOptions, Rng, SimOptions};
@@ -195,13 +196,17 @@ fn pipelined_histories_of_cold_values_are_linearizable() {
 
 #[test]
 fn injected_ordering_bugs_are_found() {
-    for bug in [Bug::BatchesUnordered, Bug::WaitersOvertaken, Bug::BarrierOvertakesWrites, Bug::HoldsReleasedEarly] {
-        // A bug may also fail an assertion or deadlock, which ends in a panic.
-        let fails = |seed: &u64| {
-            !matches!(std::panic::catch_unwind(|| fault_injection::with(Some(bug), || run(*seed, Mix::Contended))), Ok(Ok(())))
-        };
-        let seed = (1..=200).find(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
-        assert_eq!(run(seed, Mix::Contended), Ok(()));
-        println!("{bug:?}: found by seed {seed}");
+    // The seed to start from only saves time.
+    let bugs = [
+        (Bug::BatchesUnordered, "a barrier splits a transaction", 2),
+        (Bug::WaitersOvertaken, "not linearizable", 15),
+        (Bug::BarrierOvertakesWrites, "a barrier splits a transaction", 2),
+        (Bug::HoldsReleasedEarly, "not linearizable", 114),
+    ];
+    let check = |seed| run(seed, Mix::Contended).unwrap_or_else(|history| panic!("{history}"));
+    for (bug, symptom, first_seed) in bugs {
+        let seed = fault_injection::with(Some(bug), || detecting_seed(bug, symptom, first_seed..first_seed + 200, check));
+        // Without the bug, the same seed passes.
+        check(seed);
     }
 }

@@ -1,6 +1,8 @@
 //! Which recovered states the model accepts and rejects.
 
-use super::*;
+use config::durability::{DurabilityPolicy, Level};
+use simulation::model::{Aftermath, DBS_EACH, Model, Moment, Seen};
+use std::collections::BTreeMap;
 
 /// Keys `a` to `m` belong to core 0, the others to core 1.
 fn core_of(key: &str, cores: u16) -> u16 {
@@ -20,11 +22,7 @@ fn model(policy: &str, lines: &[&str]) -> Model {
         let words = line.trim_end_matches(" ?").split(' ').map(str::to_owned).collect();
         model.call(0, 0, words, moment(start_ns));
         if !line.ends_with('?') {
-            let reply = match &model.clients[0].ops[index].expected {
-                Expected::Text(text) => text.clone(),
-                other => panic!("{other:?}"),
-            };
-            model.answer(0, &reply, moment(start_ns + 500_000)).expect("the expected reply");
+            model.answer(0, "+OK", moment(start_ns + 500_000)).expect("the expected reply");
         }
     }
     model

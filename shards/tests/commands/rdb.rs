@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
 /// Every value type that Redis 7.0.15 writes, in three databases, saved under an LFU eviction policy.
-const REDIS_7_0: &[u8] = include_bytes!("dumps/redis-7.0.15.rdb");
+const REDIS_7_0: &[u8] = include_bytes!("../dumps/redis-7.0.15.rdb");
 
 /// RDB version 11, with the stream and set encodings of Redis 7.2, from a Valkey build between 8.0 and 8.1.
-const VALKEY_8: &[u8] = include_bytes!("dumps/valkey-8.rdb");
+const VALKEY_8: &[u8] = include_bytes!("../dumps/valkey-8.rdb");
 
 /// A decoded key: database, key, value or reason for skipping it, and expiry time.
 type DecodedKey = (u32, Vec<u8>, Result<Vec<u8>, OtherKind>, Option<u64>);

@@ -2,12 +2,12 @@
 
 mod snapshots;
 
+use crate::detection::{detecting_seed, failure_of};
 use base::fault_injection::{SPILL_BUG, SpillBug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::cold::{set_disk_limit, with_all_cold};
 use simulation::{Client, Recipe, Value, World};
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 const DATA_BYTES: u64 = 2 << 20;
@@ -130,10 +130,11 @@ fn seeds() -> impl Iterator<Item = u64> {
     super::seeds().step_by(4).map(|seed| seed + seed / 4)
 }
 
-/// The message of the panic that `scenario` ends in.
-fn failure_of(scenario: impl FnOnce()) -> Option<String> {
-    let payload = catch_unwind(AssertUnwindSafe(scenario)).err()?;
-    Some(payload.downcast_ref::<String>().cloned().unwrap_or_default())
+/// Other tests run each scenario without a bug.
+fn assert_detects(bug: SpillBug, scenario: fn(u64), symptom: &str) {
+    SPILL_BUG.set(Some(bug));
+    detecting_seed(bug, symptom, 1..=4, scenario);
+    SPILL_BUG.set(None);
 }
 
 fn slow_disk(seed: u64) {
@@ -251,7 +252,7 @@ fn expiry_during_a_read(seed: u64) {
     reader.send("GET a");
     world.pass(Duration::from_millis(300));
     world.ask(&mut writer, "SET b new");
-    assert_eq!(world.ask(&mut writer, "GET b"), Value::Bulk(b"new".to_vec()), "seed {seed}");
+    assert_eq!(world.ask(&mut writer, "GET b"), Value::Bulk(b"new".to_vec()), "another key's value; seed {seed}");
     assert_eq!(world.reply(&mut reader), Value::NullBulk, "seed {seed}");
 }
 
@@ -262,16 +263,9 @@ fn a_read_of_a_deleted_value_is_discarded() {
 
 #[test]
 fn injected_spill_bugs_are_found() {
-    let bugs: [(SpillBug, fn(u64)); 5] = [
-        (SpillBug::ReadOutlivesEntry, expiry_during_a_read),
-        (SpillBug::CompactionRevivesEntry, slow_disk),
-        (SpillBug::DamageIgnored, flipped_bits),
-        (SpillBug::FailedWriteForgotten, torn_writes),
-        (SpillBug::WritesOutrunSpilling, slow_disk),
-    ];
-    for (bug, scenario) in bugs {
-        SPILL_BUG.set(Some(bug));
-        let failure = (1..=4).find_map(|seed| failure_of(|| scenario(seed)));
-        println!("{bug:?}: {}", failure.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
-    }
+    assert_detects(SpillBug::ReadOutlivesEntry, expiry_during_a_read, "another key's value");
+    assert_detects(SpillBug::CompactionRevivesEntry, slow_disk, "wrong value of key");
+    assert_detects(SpillBug::DamageIgnored, flipped_bits, "wrong value of key");
+    assert_detects(SpillBug::FailedWriteForgotten, torn_writes, "checksum mismatch");
+    assert_detects(SpillBug::WritesOutrunSpilling, slow_disk, "memory is over its limit");
 }

@@ -1,6 +1,6 @@
 //! Measures the CPU time of a periodic tick with more and more idle connections, on the simulated network.
 //!
-//! `cargo run --release --example idle_connections`
+//! `cargo run --release -p benches -F simulation --example idle_connections`
 
 use netio::sim::SimOptions;
 use simulation::{Recipe, World};

@@ -1,6 +1,6 @@
 //! Runs commands on one large collection so that `ci/perf/collection_instructions` can count their instructions.
 //!
-//! `cargo run --release -p shards --example collections -- zadd` runs that command 100,000 times on one key, as `redis-benchmark` does, and
+//! `cargo run --release -p benches -F examples --example collections -- zadd` runs that command 100,000 times on one key, as `redis-benchmark` does, and
 //! prints the count. Setup, such as pushing the elements to pop, happens outside `measured`.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};

@@ -154,7 +154,7 @@ fn dump_payloads_decode_or_fail() {
 
 #[test]
 fn rdb_files_decode_or_fail() {
-    let every_kind = include_bytes!("dumps/redis-7.0.15.rdb");
+    let every_kind = include_bytes!("../dumps/redis-7.0.15.rdb");
     let corpus: &[&[u8]] = &[
         every_kind,
         b"VALKEY080\xfe\x03\x00\x01k\x01v\x16\x01h\x01\x01f\x01v........\xff\0\0\0\0\0\0\0\0",

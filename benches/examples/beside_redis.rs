@@ -1,7 +1,7 @@
 //! Runs each script in this runtime and in a real Redis server, and prints the replies that differ. Both runs send their commands to that
 //! server.
 //!
-//! Usage: `cargo run -p scripts --example beside_redis -- 127.0.0.1:6379 FILE…`. Scripts in a file are separated by a `--` line. The server
+//! Usage: `cargo run -p benches -F scripts --example beside_redis -- 127.0.0.1:6379 FILE…`. Scripts in a file are separated by a `--` line. The server
 //! is flushed before each script. Exits with 1 if any reply differs. The scripts in `tests/corpus` match redis-server 7.0.15.
 
 use std::io::{BufRead, BufReader, Read, Write};

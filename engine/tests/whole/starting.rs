@@ -2,7 +2,7 @@
 
 use config::args::{ServerOptions, Switch};
 use engine::runtime::server::Server;
-use netio::{Epoll, Options};
+use netio::Backend;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
@@ -45,7 +45,7 @@ fn no_replies_until_every_core_listens() {
             }
             answer
         });
-        let started = Server::start(settings, |_| Epoll::open(Options::default(), None).map_err(|error| error.to_string()));
+        let started = Server::start_native(settings, Backend::Epoll { stepped_down: None });
         ended.store(true, Ordering::Relaxed);
         (started.err().expect("a port is taken").to_string(), client.join().unwrap())
     });

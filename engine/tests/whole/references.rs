@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use telemetry::prometheus::catalog;
 
-const REGENERATE: &str = "UPDATE_REFERENCES=1 cargo test -p engine --test references";
+const REGENERATE: &str = "UPDATE_REFERENCES=1 cargo test --test whole references::";
 
 fn check_page(file: &str, title: &str, body: &str) {
     let page = format!("# {title}\n\nThis page is generated. To update it, run `{REGENERATE}`.\n\n{body}");

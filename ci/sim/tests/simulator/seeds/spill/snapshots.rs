@@ -1,7 +1,8 @@
 //! Incremental snapshots under power loss, and on a disk that is full, fails or corrupts.
 
-use super::{CLIENTS, DATA_BYTES, DISK_BYTES, Request, Run, failure_of, seeds};
-use base::fault_injection::{SPILL_BUG, SpillBug};
+use super::{CLIENTS, DATA_BYTES, DISK_BYTES, Request, Run, assert_detects, seeds};
+use crate::detection::failure_of;
+use base::fault_injection::SpillBug;
 use netio::sim::DiskOptions;
 use shards::wal::LinkedSegment;
 use simulation::Value;
@@ -205,19 +206,12 @@ fn the_next_snapshot_has_no_erased_data() {
 
 #[test]
 fn injected_snapshot_bugs_are_found() {
-    let bugs: [(SpillBug, fn(u64)); 8] = [
-        (SpillBug::SegmentNotSynced, restart),
-        (SpillBug::OpenSegmentLinked, restart),
-        (SpillBug::LoadingSegmentFreed, restart),
-        (SpillBug::LinkFailureIgnored, failed_links),
-        (SpillBug::SegmentNotVerified, damage_before_a_snapshot),
-        (SpillBug::TruncatedSegmentAdopted, |seed| truncated_segment(seed, "batch")),
-        (SpillBug::FallbackLosesUnloggedData, |seed| truncated_segment(seed, "none")),
-        (SpillBug::ErasedSegmentLinked, |seed| erasure(seed, true)),
-    ];
-    for (bug, scenario) in bugs {
-        SPILL_BUG.set(Some(bug));
-        let failure = (1..=4).find_map(|seed| failure_of(|| scenario(seed)));
-        println!("{bug:?}: {}", failure.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
-    }
+    assert_detects(SpillBug::SegmentNotSynced, restart, "bytes instead of");
+    assert_detects(SpillBug::OpenSegmentLinked, restart, "bytes instead of");
+    assert_detects(SpillBug::LoadingSegmentFreed, restart, "a segment is deleted while it is loading");
+    assert_detects(SpillBug::LinkFailureIgnored, failed_links, "the file is missing");
+    assert_detects(SpillBug::SegmentNotVerified, damage_before_a_snapshot, "checksum mismatch");
+    assert_detects(SpillBug::TruncatedSegmentAdopted, |seed| truncated_segment(seed, "batch"), "the file is truncated");
+    assert_detects(SpillBug::FallbackLosesUnloggedData, |seed| truncated_segment(seed, "none"), "wrong value of key");
+    assert_detects(SpillBug::ErasedSegmentLinked, |seed| erasure(seed, true), "erased data remains");
 }

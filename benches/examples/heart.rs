@@ -1,6 +1,6 @@
 //! Measures a shard on this machine: bytes per key-value pair, read and write latency, longest pause, and expiry timing.
 //!
-//! Run `cargo run --release -p shards --example heart -- 10000000 [--deadlines | --fields]`, pinned with `taskset -c 1`. Keys and values
+//! Run `cargo run --release -p benches -F examples --example heart -- 10000000 [--deadlines | --fields]`, pinned with `taskset -c 1`. Keys and values
 //! are 16 bytes each. With `--fields`, that many hash fields expire at once: first in one hash, then two per hash.
 //!
 //! It prints one line per figure. Resident memory is the process's growth since before the first key. Pauses that include a context switch
