@@ -18,11 +18,16 @@ sys.path.insert(0, str(CI))
 from conformance.forbidding import ready
 from durable.witness import wait_loaded
 from judge import resp
-from judge.replica_set import Refused, wait_for
-from judge.server import Server, wait_unheard
+from judge.replica_set import Refused, reserve_ports, wait_for
+from judge.server import Server
 
 COREWHEEL = os.environ["COREWHEEL"]
+RELEASES = CI / "fixtures/released"
 MEMBER_ADDRESS = "127.0.0.1:17599"
+# The feature level of the replica set in each release's services.tar.xz.
+MEMBER_LEVELS = {"6a969a0": 3, "9c5a79c": 4}
+RELEASES_WITHOUT_SERVICES = {"0.1.0"}
+RELEASES_WITHOUT_FEATURES = {"0.1.0", "6a969a0"}
 
 
 def run(*arguments: str | Path) -> str:
@@ -34,6 +39,22 @@ def run(*arguments: str | Path) -> str:
 def serve(directory: Path, cores: int, *flags: str) -> Server:
     cpus = ",".join(str(core % (os.cpu_count() or 1)) for core in range(cores))
     return Server([COREWHEEL, "server"], cores=cpus, extra=["--dir", str(directory), *flags])
+
+
+def member_flags() -> list[str]:
+    """The member keeps its recorded address but listens on a free port, so that several tests can open a fixture at once."""
+    return ["--peer-listen", f"127.0.0.1:{reserve_ports()}", "--peer-advertise", MEMBER_ADDRESS, "--peers", MEMBER_ADDRESS]
+
+
+def unpack(archive: Path, scratch: Path) -> Any:
+    """Returns the archive's expected.json."""
+    scratch.mkdir(exist_ok=True)
+    subprocess.run(["tar", "-C", scratch, "-xf", archive], check=True)
+    return json.loads((scratch / "expected.json").read_text())
+
+
+def is_query(request: str) -> bool:
+    return request.startswith("select ")
 
 
 def text(reply: Any) -> Any:
@@ -66,13 +87,23 @@ def flag_names(subcommand: str) -> Iterator[str]:
         yield f"flag {subcommand} {flag}"
 
 
+def current_flags(released: set[str]) -> set[str]:
+    """This build's flags, for each subcommand that has one in `released`."""
+    subcommands = {" ".join(name.split()[1:-1]) for name in released if name.startswith("flag ")}
+    return {flag for subcommand in subcommands for flag in flag_names(subcommand)}
+
+
+def is_connector_flag(name: str) -> bool:
+    """These need corewheel-connect, so ci/connect/released_flags.py checks them."""
+    return name.startswith("flag connect ")
+
+
 def check_names(release: Path, scratch: Path) -> None:
-    released = set((release / "surface.txt").read_text().splitlines())
+    released = {name for name in (release / "surface.txt").read_text().splitlines() if not is_connector_flag(name)}
     with serve(scratch / "empty", 2) as server:
         ready(server)
         current = set(server_names(server))
-    for subcommand in {" ".join(name.split()[1:-1]) for name in released if name.startswith("flag ")}:
-        current.update(flag_names(subcommand))
+    current |= current_flags(released)
     assert released and released <= current, f"released names are missing: {sorted(released - current)}"
     print(f"pass  {release.name}: {len(released)} names")
 
@@ -131,8 +162,7 @@ def check_directory(directory: Path, expected: dict[str, Any], *flags: str, has_
 
 
 def check_data(release: Path, scratch: Path) -> None:
-    subprocess.run(["tar", "-C", scratch, "-xf", release / "data.tar.xz"], check=True)
-    expected = json.loads((scratch / "expected.json").read_text())
+    expected = unpack(release / "data.tar.xz", scratch)
     check_directory(scratch / "plain", expected)
     check_directory(scratch / "encrypted", expected, "--encryption-key-file", str(scratch / "test-key"))
     run("backup", "verify", "--from", scratch / "backup")
@@ -142,13 +172,11 @@ def check_data(release: Path, scratch: Path) -> None:
 
 
 def check_services(archive: Path, scratch: Path, level: int) -> None:
-    """Compares the replies to commands. ci/sql/tables.py opens the SQL format."""
-    subprocess.run(["tar", "-C", scratch, "-xf", archive], check=True)
-    for name, replies in json.loads((scratch / "expected.json").read_text()).items():
-        expected = {command: reply for command, reply in replies.items() if not command.startswith("select ")}
-        flags = ["--peer-listen", MEMBER_ADDRESS, "--peers", MEMBER_ADDRESS] if name == "member" else []
+    """Compares the replies to commands. ci/sql/released_data.py runs the queries."""
+    for name, replies in unpack(archive, scratch).items():
+        expected = {command: reply for command, reply in replies.items() if not is_query(command)}
         for cores in (2, 3):
-            wait_unheard(int(MEMBER_ADDRESS.split(":")[1]))
+            flags = member_flags() if name == "member" else []
             with serve(scratch / name, cores, *flags) as server:
                 wait_for(f"{name}'s data", partial(has_replies, server, expected))
                 with server.client(timeout=60) as client:
@@ -156,6 +184,35 @@ def check_services(archive: Path, scratch: Path, level: int) -> None:
                     assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == str(level)
                 server.kill()
         print(f"pass  {name}: the services' data opens whole on 2 and 3 cores")
+
+
+def check_features(archive: Path, scratch: Path) -> None:
+    """Opens the released files, then a new snapshot. ci/sql/released_data.py runs the queries."""
+    expected = unpack(archive, scratch)
+    directory = scratch / "standalone"
+    run("check", directory)
+    # With the released flags alone, timing decides whether the sampled values are among the cold ones.
+    for cores, spill_all in ((2, "no"), (3, "yes")):
+        flags = [*expected["flags"], "--set", f"disk-spill-all={spill_all}"]
+        with serve(directory, cores, *flags) as server, server.client(timeout=60) as client:
+            wait_loaded(server.port, server)
+            wait_for("cold values", partial(spill_count, client, "spill_entries"))
+            wait_for("the features' data", partial(has_replies, server, expected["commands"]))
+            if spill_all == "yes":
+                wait_for("replies from the disk", partial(has_cold_replies, server, expected["commands"]))
+            assert client.call("SAVE") == b"OK"
+            server.kill()
+    print(f"pass  {archive.parent.name}: cold values, documents and their index open whole on 2 and 3 cores")
+
+
+def spill_count(client: resp.Client, field: str) -> int:
+    return int(resp.info(client, "spill")[field])
+
+
+def has_cold_replies(server: Server, expected: dict[str, Any]) -> bool:
+    with server.client() as client:
+        reads_before = spill_count(client, "spill_reads")
+        return has_replies(server, expected) and spill_count(client, "spill_reads") > reads_before
 
 
 def has_replies(server: Server, expected: dict[str, Any]) -> bool:
@@ -169,14 +226,16 @@ def has_replies(server: Server, expected: dict[str, Any]) -> bool:
 
 
 def main() -> None:
-    releases = sorted(path for path in (CI / "fixtures/released").iterdir() if path.is_dir())
+    releases = sorted(path for path in RELEASES.iterdir() if path.is_dir())
     assert releases, "no fixtures found"
     for release in releases:
         with tempfile.TemporaryDirectory() as scratch:
             check_data(release, Path(scratch))
             check_names(release, Path(scratch))
-            if release.name != "0.1.0":
-                check_services(release / "services.tar.xz", Path(scratch), level=3)
+            if release.name not in RELEASES_WITHOUT_SERVICES:
+                check_services(release / "services.tar.xz", Path(scratch, "services"), MEMBER_LEVELS[release.name])
+            if release.name not in RELEASES_WITHOUT_FEATURES:
+                check_features(release / "features.tar.xz", Path(scratch, "features"))
 
 
 if __name__ == "__main__":

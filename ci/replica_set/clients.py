@@ -89,7 +89,7 @@ def main() -> None:
             print(f"after the {phase}: {', '.join(writers)} write to the leader")
 
         write_all("start")
-        assert len(sentinel.discover_slaves("mymaster")) == 2
+        wait_for("two healthy replicas", lambda: len(sentinel.discover_slaves("mymaster")) == 2)
         cluster.verify()
         strategy = redis.cluster.LoadBalancingStrategy.ROUND_ROBIN_REPLICAS
         readers = redis.RedisCluster(seed.host, seed.port, load_balancing_strategy=strategy, **login)

@@ -14,6 +14,7 @@ from pathlib import Path
 sys.path[:1] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("", "sql")]
 
 from distributed import Slow
+from judge.replica_set import use_default_elections
 from judge.sharded import ShardedCluster
 from judge.sql import Endpoint
 
@@ -52,4 +53,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

@@ -20,7 +20,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.replica_set import Node, ReplicaSet
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 
 from replica_set.workload import Workload
 
@@ -160,4 +160,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

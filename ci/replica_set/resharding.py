@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.replica_set import wait_for
+from judge.replica_set import use_default_elections, wait_for
 from judge.sharded import ShardedCluster
 from replica_set.clients import PASSWORD, Writer, node_writer, python_writer, redis
 
@@ -96,4 +96,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

@@ -21,7 +21,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
 
 from replica_set.services import REFUSALS, Services
 from replica_set.workload import Workload
@@ -161,4 +161,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

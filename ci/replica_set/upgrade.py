@@ -1,14 +1,13 @@
-"""Upgrades a replica set and a sharded cluster from the last release, node by node and under load, with a rollback in between."""
+"""Upgrades a replica set and a sharded cluster from a release, node by node and under load, with a rollback in between.
+
+The old release is 6a969a0 (feature level 3) or, with --old-sql and --new-sql, 9c5a79c (0.2.0).
+"""
 
 import argparse
 import contextlib
-import itertools
-import subprocess
 import sys
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
@@ -17,77 +16,14 @@ from judge.replica_set import Node, ReplicaSet, wait_for
 from judge.resp import Error
 from judge.sharded import ShardedCluster
 
+from replica_set.upgrade_steps import Load, finalize, lead, restart, under_load, wait_level
+
 OLD_LEVEL, NEW_LEVEL = 3, 5
-Call = Callable[..., Any]
-# A write of each subsystem, and the read that shows it. `$n` is the number of the round.
-WORKLOAD: list[tuple[str, str, object]] = [
-    ("SET key:$n $n EX 3600", "GET key:$n", b"$n"),
-    ("HSET doc:$n body text$n", "HGET doc:$n body", b"text$n"),
-    ("MSET {$n}a 1 {$n}b 2", "MGET {$n}a {$n}b", [b"1", b"2"]),
-    ("KV.PUT /k/$n $n", "KV.GET /k/$n", b"$n"),
-    ("JOB.ADD queue$n payload KEY once", "JOB.GET queue$n 1", b"payload"),
-    ("ACL SETUSER user$n on nopass ~key:* +get", "ACL GETUSER user$n", b"~key:*"),
-]
 LARGE_RANGE = 10_500
 NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
 NEW_COMMANDS += ["FT.CREATE places SCHEMA at GEO", "FT.ALIASADD current docs", "FT.ALTER docs SCHEMA ADD tag TAG"]
 NEW_COMMANDS += ["JSON.SET document $ {}", "JSON.MSET {a}document $ 1 {b}document $ 2", "ACL SETUSER documents +@json"]
 NEW_COMMANDS += ["ACL SETUSER searcher -ft.alter", "FT.SYNUPDATE docs feet shoe sock", "FT.DICTADD words shoe", "FT.SUGADD titles shoe 1"]
-
-
-class Load(threading.Thread):
-    """Writes until it is stopped, and records the acknowledged rounds."""
-
-    def __init__(self, call: Call) -> None:
-        super().__init__(daemon=True)
-        self.call, self.rounds, self.stopped = call, 0, threading.Event()
-
-    def run(self) -> None:
-        for number in itertools.takewhile(lambda _: not self.stopped.wait(0.05), itertools.count()):
-            for write, _, _ in WORKLOAD:
-                self.retry(write.replace("$n", str(number)))
-            self.rounds = number + 1
-
-    def retry(self, command: str) -> Any:
-        return wait_for(command, lambda: [self.call(*command.split())])[0]
-
-    def advance(self) -> None:
-        target = self.rounds + 3
-        wait_for("more writes", lambda: self.rounds >= target)
-
-    def check(self) -> None:
-        assert self.is_alive(), "a write failed for good"
-        self.stopped.set()
-        self.join()
-        for number, (_, read, expected) in itertools.product(range(self.rounds), WORKLOAD):
-            wanted = expected.replace(b"$n", b"%d" % number) if isinstance(expected, bytes) else expected
-            reply = self.retry(read.replace("$n", str(number)))
-            assert reply == wanted or (isinstance(reply, list) and wanted in reply), (read, number, reply)
-        print(f"  all {self.rounds * len(WORKLOAD)} acknowledged writes are present")
-
-
-@contextlib.contextmanager
-def under_load(call: Call) -> Iterator[Load]:
-    load = Load(call)
-    load.start()
-    try:
-        load.advance()
-        yield load
-        load.check()
-    finally:
-        load.stopped.set()
-
-
-def restart(group: ReplicaSet, node: Node, binary: str) -> None:
-    assert node.stop() == 0, node.log()
-    node.command = [binary]
-    node.start()
-    wait_for("/readyz", lambda: node.http("GET", "/readyz")[0] == 200)
-    group.wait_healthy()
-
-
-def lead(group: ReplicaSet, node: Node) -> None:
-    wait_for("a transfer", lambda: group.call("REPLICASET", "TRANSFER-LEADER", node.peer_address) and group.leader() is node)
 
 
 def roll(group: ReplicaSet, nodes: Sequence[Node], binary: str, load: Load) -> None:
@@ -98,17 +34,6 @@ def roll(group: ReplicaSet, nodes: Sequence[Node], binary: str, load: Load) -> N
         lead(group, node)
         load.advance()
         group.verify()
-
-
-def finalize(new: str, node: Node, status: int, *flags: str) -> str:
-    command = [new, "cluster", "finalize-upgrade", *flags, "-p", str(node.port)]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == status, done
-    return done.stdout + done.stderr
-
-
-def wait_level(nodes: Sequence[Node], level: int) -> None:
-    wait_for(f"level {level}", lambda: all(node.status()["feature_level"] == level for node in nodes))
 
 
 def check_new_commands(group: ReplicaSet, *, finalized: bool) -> None:
@@ -287,14 +212,41 @@ def sharded(old: str, new: str) -> None:
                 group.verify()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--old", required=True, type=Path, help="the last release's binary")
-    parser.add_argument("--new", required=True, type=Path)
-    arguments = parser.parse_args()
+def from_level_3(old: Path, new: Path) -> None:
     for case in (replica_set, cold_data, regions, state_machines, sharded):
         print(case.__name__, flush=True)
-        case(str(arguments.old.resolve()), str(arguments.new.resolve()))
+        case(str(old), str(new))
+
+
+def with_sql(old: Path, old_sql: Path, new: Path, new_sql: Path) -> None:
+    # Imported here because only these cases need psycopg.
+    from replica_set.upgrade_features import CASES, Release
+
+    for case in CASES:
+        print(case.__name__, flush=True)
+        case(Release(old, old_sql), Release(new, new_sql))
+
+
+def program(argument: str) -> Path:
+    path = Path(argument).resolve()
+    if not path.is_file():
+        raise argparse.ArgumentTypeError(f"{argument} is not a file")
+    return path
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--old", required=True, type=program, help="the release's corewheel")
+    parser.add_argument("--new", required=True, type=program, help="this build's corewheel")
+    parser.add_argument("--old-sql", type=program, help="the release's corewheel-sql")
+    parser.add_argument("--new-sql", type=program, help="this build's corewheel-sql")
+    arguments = parser.parse_args()
+    if arguments.old_sql and arguments.new_sql:
+        with_sql(arguments.old, arguments.old_sql, arguments.new, arguments.new_sql)
+    elif arguments.old_sql or arguments.new_sql:
+        parser.error("--old-sql and --new-sql must be given together")
+    else:
+        from_level_3(arguments.old, arguments.new)
 
 
 if __name__ == "__main__":

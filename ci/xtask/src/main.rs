@@ -2,24 +2,29 @@
 //!
 //! - `cargo xtask tidy` proves the rules of the house: who may name whom, where `unsafe` may stand, what pure code
 //!   may not touch. A rule that matters is checked here; the rest stays taste.
-//! - `cargo xtask api DIR` prints the public Rust API of a source tree, as the listing that `tidy` checks against.
+//! - `cargo xtask api DIR [PREVIOUS]` prints the public Rust API of a source tree, as the listing that `tidy` checks against.
+//! - `cargo xtask protobuf` regenerates `gateway/proto/generated`.
 //! - `cargo xtask sim --seed N --minutes M` drives the simulator in `ci/sim` beyond what the gate has time for; with `--crash` only
 //!   its servers that crash, ten times each.
 //! - `cargo xtask check` is everything a merge needs, here and in CI: it runs `.ci/run`.
 
 use std::env;
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
+mod protobuf;
 mod tidy;
 
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
   tidy                          check the rules of the house over every file git knows
-  api DIR                       print the public Rust API of the source tree in DIR
+  api DIR [PREVIOUS]            print the public Rust API of the source tree in DIR; with the previous
+                                release's listing, omit the hidden items that are not in it
+  protobuf                      regenerate gateway/proto/generated
   sim [--crash] [--seed N] [--minutes M]
                                 run the simulator from seed N (default 1) for M minutes (default 1); with
                                 --crash only servers that crash, ten times each
@@ -34,7 +39,9 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
     let done = match words.as_slice() {
         ["tidy"] => tidy(&root()),
-        ["api", tree] => tidy::read_files(Path::new(tree)).and_then(|files| tidy::api::list(&files)).map(|listing| print!("{listing}")),
+        ["api", tree] => api(tree, None),
+        ["api", tree, previous] => api(tree, Some(previous)),
+        ["protobuf"] => protobuf::update(&root()).map_err(|cause| format!("{cause:?}")),
         ["sim", flags @ ..] => match SimPlan::from_flags(flags) {
             Ok(plan) => sim(&root(), plan),
             Err(wrong) => return usage(&wrong),
@@ -68,6 +75,14 @@ fn tidy(root: &Path) -> Result<(), String> {
     } else {
         Err(format!("tidy: {} findings in {} files", findings.len(), files.len()))
     }
+}
+
+fn api(tree: &str, previous_path: Option<&str>) -> Result<(), String> {
+    let read = |path| fs::read_to_string(path).map_err(|cause| format!("read {path}: {cause}"));
+    let previous = previous_path.map(read).transpose()?;
+    let files = tidy::read_files(Path::new(tree))?;
+    print!("{}", tidy::api::list(&files, previous.as_deref())?);
+    Ok(())
 }
 
 /// From which seed the simulator starts, and for how long it goes on to the next ones.
@@ -109,7 +124,8 @@ impl SimPlan {
 
     fn arguments(&self) -> &'static [&'static str] {
         const WHOLE: &[&str] = &["test", "--quiet", "--release", "--package", "simulation"];
-        const CRASH: &[&str] = &["test", "--quiet", "--release", "--package", "simulation", "--test", "crash", "--", "--nocapture"];
+        const CRASH: &[&str] =
+            &["test", "--quiet", "--release", "--package", "simulation", "--test", "simulator", "crash::", "--", "--nocapture"];
         if self.crash { CRASH } else { WHOLE }
     }
 }

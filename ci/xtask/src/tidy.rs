@@ -2,7 +2,7 @@
 //!
 //! Pure from [`findings`] down: files in, findings out, so that every rule is tested on a file that breaks it.
 //! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`]; [`shape`] holds
-//! what is true of any file; [`api`] keeps the released Rust API; [`budgets`] limits the engine's size and coupling;
+//! what is true of any file; [`api`] keeps the released Rust API; [`budgets`] limits import cycles and nonstandard wording;
 //! [`command_names`] keeps decisions by a command's name in the command table.
 
 use std::fmt;

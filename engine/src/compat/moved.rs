@@ -140,7 +140,7 @@ pub mod telemetry {
 
     pub mod prometheus {
         pub mod catalog {
-            pub use ::telemetry::prometheus::catalog::Metric;
+            pub use ::telemetry::prometheus::catalog::{ALL, Metric};
         }
     }
 

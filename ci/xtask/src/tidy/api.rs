@@ -1,9 +1,10 @@
 //! Checks that the released Rust API still compiles for its users, and that it does not grow.
 //!
-//! The check reads source text, so it does not see items that macros generate, auto traits, lifetimes or `cfg` conditions other than
-//! `test`. It tells third-party types apart only by the last segment of their paths.
+//! The check reads source text and expands `macro_rules!` macros. It takes a derive to implement the trait of its name, and does not see
+//! the output of attribute macros, auto traits, lifetimes or `cfg` conditions other than `test`. It tells third-party types apart only by
+//! the last segment of their paths.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use self::compare::{Change, Difference};
 use self::listing::Listing;
@@ -13,8 +14,12 @@ use super::{File, Finding};
 mod attributes;
 mod compare;
 mod crates;
+mod expansion;
+mod foreign_macros;
 mod listing;
+mod macro_rules;
 mod members;
+mod outline;
 mod resolve;
 mod signature;
 mod surface;
@@ -22,21 +27,22 @@ mod surface;
 mod tests;
 mod tree;
 
-/// The listing of the latest release.
-const LISTING: &str = "ci/fixtures/released/6a969a0/rust-api.txt";
+const RELEASES: &str = "ci/fixtures/released/";
+/// The listing of the latest release. Every other `rust-api.txt` in [`RELEASES`] belongs to an earlier one.
+const LISTING: &str = "ci/fixtures/released/9c5a79c/rust-api.txt";
 const EXCEPTIONS: &str = "ci/fixtures/released/rust-api-exceptions.txt";
 
 /// File contents by path.
-type Sources<'a> = HashMap<&'a str, &'a str>;
+type Sources<'a> = BTreeMap<&'a str, &'a str>;
 
-/// Prints the API of a tree. If the tree has a listing, the unstable items added since are left out.
-pub(crate) fn list(files: &[File]) -> Result<String, String> {
+/// Prints the API of a tree. Given the previous release's listing, it leaves out the hidden items that are not in it.
+pub(crate) fn list(files: &[File], previous: Option<&str>) -> Result<String, String> {
     let sources = sources(files);
     let tree = Tree::parse(&sources)?;
     if tree.crates.is_empty() {
         return Err("no library crates found; pass the folder that holds the workspace's Cargo.toml".to_string());
     }
-    let released = sources.get(LISTING).map(|text| Listing::parse(text)).transpose()?;
+    let released = previous.map(Listing::parse).transpose()?;
     // The first pass selects the paths, and the second names the types after them.
     let selected = surface::list(&tree, released.as_ref());
     Ok(surface::list(&tree, Some(&selected)).to_string())
@@ -59,8 +65,24 @@ fn sources(files: &[File]) -> Sources<'_> {
 }
 
 fn differences(sources: &Sources) -> Result<Vec<Difference>, String> {
-    let released = Listing::parse(sources.get(LISTING).ok_or("the listing is missing")?)?;
-    Ok(compare::differences(&released, &surface::list(&Tree::parse(sources)?, Some(&released))))
+    let latest = Listing::parse(sources.get(LISTING).ok_or("the listing is missing")?)?;
+    let tree = Tree::parse(sources)?;
+    let compare_with = |released: &Listing| compare::differences(released, &surface::list(&tree, Some(released)));
+    let mut found = compare_with(&latest);
+    let is_earlier_listing = |path: &str| path != LISTING && path.starts_with(RELEASES) && path.ends_with("/rust-api.txt");
+    for (_, text) in sources.iter().filter(|(path, _)| is_earlier_listing(path)) {
+        let earlier = Listing::parse(text)?;
+        // Restoring a path that the latest release lost is not growth.
+        found.retain(|difference| !(matches!(difference.change, Change::NewPath) && earlier.0.contains_key(&difference.path)));
+        for difference in compare_with(&earlier) {
+            // Only the latest listing shows whether an addition has been released since.
+            let is_addition = !matches!(difference.change, Change::Removed | Change::Signature { .. });
+            if !is_addition && !found.iter().any(|reported| reported.path == difference.path) {
+                found.push(difference);
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Removes the excepted changes from `differences`, and returns the findings in the exceptions file.

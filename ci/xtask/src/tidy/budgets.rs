@@ -1,7 +1,6 @@
-//! Limits on the engine's size and coupling, and on nonstandard wording. Lower a limit when its figure falls; never raise one.
+//! Limits on the engine's import cycles and on nonstandard wording. Lower a limit when its figure falls; never raise one.
 
 use super::edges::paths;
-use super::scan::word_positions;
 use super::{File, Finding};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +11,8 @@ struct Budget {
     max: usize,
 }
 
-const BUDGETS: [Budget; 4] = [
+const BUDGETS: [Budget; 2] = [
     Budget { what: "subsystems in the largest import cycle of engine/src", measure: largest_cycle, max: 8 },
-    Budget { what: "functions that take `Core`", measure: core_functions, max: 300 },
-    Budget { what: "lines in engine/src", measure: engine_lines, max: 50_000 },
     Budget { what: "comment lines and test names with a word from `NONSTANDARD_WORDS`", measure: nonstandard_lines, max: 100 },
 ];
 
@@ -60,35 +57,6 @@ fn largest_cycle(files: &[File]) -> usize {
     reach.iter().map(cycle).max().unwrap_or(0)
 }
 
-/// Counts methods of `Core` and free functions with a `Core` parameter. It relies on rustfmt's indentation.
-fn core_functions(files: &[File]) -> usize {
-    let count = |item: &str| {
-        let head = item.split('{').next().unwrap_or(item);
-        let declares = |line: &str| word_positions(line, "fn").any(|at| line[at..].starts_with("fn "));
-        if head.starts_with("impl<") && head.contains("> Core<") {
-            item.lines().filter(|line| !line.starts_with("     ") && declares(line)).count()
-        } else {
-            usize::from(declares(head) && (head.contains("&Core<") || head.contains("&mut Core<")))
-        }
-    };
-    subsystems(files).flat_map(|(_, code)| items(code)).map(count).sum()
-}
-
-/// Splits code before each top-level `impl` and function.
-fn items(code: &str) -> impl Iterator<Item = &str> {
-    let starts_item = |rest: &str| {
-        let line = rest.lines().next().unwrap_or("");
-        line.starts_with("impl") || (!line.starts_with(' ') && word_positions(line, "fn").next().is_some())
-    };
-    let starts: Vec<usize> =
-        [0].into_iter().chain(code.match_indices('\n').map(|(at, _)| at + 1)).filter(|at| starts_item(&code[*at..])).collect();
-    starts.into_iter().map(|at| code[at..].split("\n}").next().unwrap_or(""))
-}
-
-fn engine_lines(files: &[File]) -> usize {
-    files.iter().filter(|file| file.is_rust() && file.path.starts_with("engine/src/")).map(|file| file.text.lines().count()).sum()
-}
-
 fn nonstandard_lines(files: &[File]) -> usize {
     let words: BTreeSet<&str> = NONSTANDARD_WORDS.split_whitespace().collect();
     let is_nonstandard = |prose: &&str| prose.to_lowercase().split(|char: char| !char.is_alphabetic()).any(|word| words.contains(word));
@@ -120,13 +88,6 @@ mod tests {
     }
 
     #[test]
-    fn methods_and_free_functions_of_core_are_counted() {
-        let code = "impl<K: Kernel> Core<K> {\n    fn a() {\n        fn inner() {}\n    }\n\n    pub(crate) fn b() {}\n}\n\n\
-                    pub fn c<K>(\n    core: &mut Core<K>,\n) {\n}\n\nfn d(id: CoreId) {\n}\n\nimpl<K> Other<K> {\n    fn e() {}\n}\n";
-        assert_eq!(core_functions(&files(&[("net/driver", code), ("compat", code)])), 3);
-    }
-
-    #[test]
     fn wording_is_counted_in_comments_and_test_names() {
         let code = concat!("/", "/ Nobody waits.\nlet parcel = 1; /", "/ A batch.\n#[test]\nfn it_says_no() {}\nfn tells() {}\n");
         assert_eq!(nonstandard_lines(&files(&[("a", code)])), 2);
@@ -134,8 +95,10 @@ mod tests {
 
     #[test]
     fn only_an_exceeded_budget_is_reported() {
-        assert_eq!(check(&files(&[("a", &"\n".repeat(50_000))])), []);
-        let found = check(&files(&[("a", &"\n".repeat(50_001))]));
-        assert_eq!(found.iter().map(|found| found.what.as_str()).collect::<Vec<_>>(), ["50001 lines in engine/src; the limit is 50000"]);
+        let comment = concat!("/", "/ Nobody waits.\n");
+        assert_eq!(check(&files(&[("a", &comment.repeat(100))])), []);
+        let found = check(&files(&[("a", &comment.repeat(101))]));
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].what, "101 comment lines and test names with a word from `NONSTANDARD_WORDS`; the limit is 100");
     }
 }

@@ -138,7 +138,7 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "benches",
         folder: "benches/",
-        may_name: &[free("netio"), free("shards"), free("replication"), free("loadgen"), free("base")],
+        may_name: &[free("netio"), free("shards"), free("replication"), free("loadgen"), free("base"), free("scripts"), free("simulation")],
     },
     Member {
         name: "simulation",
@@ -207,8 +207,9 @@ fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut
 }
 
 fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
+    let modules = declared_modules(&file.code);
     // Where a module of one's own has a crate's name, the module is meant.
-    for other in MEMBERS.iter().filter(|other| other.name != member.name && !declares_module(&file.code, other.name)) {
+    for other in MEMBERS.iter().filter(|other| other.name != member.name && !modules.contains(&other.name)) {
         let edges = || member.may_name.iter().filter(|edge| edge.to == other.name);
         for path in paths(&file.code, other.name) {
             let edge = edges().find(|edge| matches!(edge.limit, Limit::Module(module) if path.first == module)).or(edges().next());
@@ -234,9 +235,9 @@ fn is_program(member: &Member, file: &File) -> bool {
     file.path.strip_prefix(&format!("{}src/", member.folder)).is_none_or(|inside| inside.starts_with("bin/"))
 }
 
-fn declares_module(code: &str, name: &str) -> bool {
-    code.lines()
-        .any(|line| word_positions(line, "mod").any(|position| line[position + 3..].trim_start().trim_end_matches([';', '{', ' ']) == name))
+fn declared_modules(code: &str) -> Vec<&str> {
+    let declarations = word_positions(code, "mod").filter_map(|position| code[position + "mod".len()..].lines().next());
+    declarations.map(|rest| rest.trim_start().trim_end_matches([';', '{', ' '])).collect()
 }
 
 /// A place in code that names an item of a crate: the first part of the path after the crate's name.

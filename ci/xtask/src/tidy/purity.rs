@@ -155,8 +155,9 @@ fn check_unsafe(file: &File, found: &mut Vec<Finding>) {
 
 /// Markers of work that is not done, and tests that do not run.
 fn check_unfinished(file: &File, found: &mut Vec<Finding>) {
+    let marks: Vec<_> = ["todo!", "unimplemented!", "dbg!"].into_iter().filter(|mark| file.code.contains(mark)).collect();
     for (index, line) in file.code.lines().enumerate() {
-        for mark in ["todo!", "unimplemented!", "dbg!"] {
+        for mark in &marks {
             let name = mark.trim_end_matches('!');
             if word_positions(line, name).any(|position| line[position + name.len()..].starts_with('!')) {
                 found.push(file.finding(index + 1, "unfinished", format!("`{mark}` is not an answer")));

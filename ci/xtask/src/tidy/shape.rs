@@ -59,10 +59,10 @@ fn check_length(file: &File, found: &mut Vec<Finding>) {
 }
 
 fn check_machine_paths(file: &File, found: &mut Vec<Finding>) {
-    for (index, line) in file.text.lines().enumerate() {
-        for folder in MACHINE_FOLDERS {
-            let path = format!("/{folder}/");
-            let alone = line.match_indices(&path).any(|(position, _)| {
+    let paths = MACHINE_FOLDERS.map(|folder| format!("/{folder}/"));
+    for path in paths.iter().filter(|path| file.text.contains(*path)) {
+        for (index, line) in file.text.lines().enumerate() {
+            let alone = line.match_indices(path).any(|(position, _)| {
                 let before = line[..position].chars().next_back().unwrap_or(' ');
                 !before.is_alphanumeric() && !"._-}/*".contains(before)
             });

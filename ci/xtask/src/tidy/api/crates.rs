@@ -1,4 +1,4 @@
-//! Finds the library crates of both workspaces in their manifests.
+//! Finds the library crates of the workspaces in their manifests.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use toml::{Table, Value};
 
 use super::Sources;
 
-const WORKSPACES: [&str; 2] = ["", "sql/"];
+const WORKSPACES: [&str; 3] = ["", "sql/", "sdk/rust/"];
 
 pub(super) struct Crate {
     pub(super) package: String,
@@ -33,8 +33,9 @@ pub(super) fn libraries(sources: &Sources) -> Result<Vec<Crate>, String> {
     let mut crates = Vec::new();
     for root in WORKSPACES {
         let Some(workspace) = manifests.get(root).and_then(|manifest| manifest.get("workspace")) else { continue };
-        for member in workspace.get("members").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
-            let folder = format!("{root}{member}/");
+        let members = workspace.get("members").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        // A package in the workspace's own manifest is a member without being listed.
+        for folder in members.map(|member| format!("{root}{member}/")).chain([root.to_string()]) {
             let manifest = manifests.get(folder.as_str()).ok_or(format!("the workspace member {folder} has no Cargo.toml"))?;
             crates.extend(library(&folder, manifest, workspace).filter(|library| sources.contains_key(library.root_file.as_str())));
         }

@@ -56,12 +56,17 @@ pub(super) fn describe(
         }
         Some(Item::Enum(item)) => {
             list.add_derives(&item.attrs);
+            let is_exhaustive = !has(&item.attrs, "non_exhaustive");
             for variant in item.variants.iter().filter(|variant| !is_test(&variant.attrs)) {
                 let name = format!("::{}", variant.ident);
+                // Users of an exhaustive enum must match even its hidden variants.
+                if !is_exhaustive && is_hidden(&variant.attrs) && !keep_unstable(&name) {
+                    continue;
+                }
                 let qualifier = list.add_fields(&scope, &name, &variant.attrs, &variant.fields);
                 list.add(name, variant.ident.span(), format!("{qualifier}variant"));
             }
-            format!("{}enum", if has(&item.attrs, "non_exhaustive") { "" } else { "exhaustive " })
+            format!("{}enum", if is_exhaustive { "exhaustive " } else { "" })
         }
         Some(Item::Trait(item)) => {
             predicates.extend(scope.bounds(&item.supertraits).iter().map(|bound| format!("Self: {bound}")));

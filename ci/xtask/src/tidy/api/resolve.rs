@@ -10,7 +10,7 @@ use super::tree::{Binding, GLOB, Id, Namespace, Source, Tree, Visibility};
 #[derive(Clone, PartialEq)]
 pub(super) enum Target {
     Def(Id),
-    /// The last path segment of an item that comes from a third-party crate or a macro.
+    /// The last path segment of an item that comes from a third-party crate or a build script.
     Opaque(String),
 }
 

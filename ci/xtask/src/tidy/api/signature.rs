@@ -136,6 +136,7 @@ impl Scope<'_> {
             Type::Array(array) => format!("[{}; {}]", self.ty(&array.elem), self.expr(&array.len)),
             Type::Tuple(tuple) => self.call(tuple.elems.iter().map(|ty| self.ty(ty)), &ReturnType::Default),
             Type::Paren(paren) => self.ty(&paren.elem),
+            Type::Group(group) => self.ty(&group.elem),
             Type::ImplTrait(bounds) => format!("impl {}", self.bounds(&bounds.bounds).join(" + ")),
             Type::TraitObject(bounds) => format!("dyn {}", self.bounds(&bounds.bounds).join(" + ")),
             Type::BareFn(function) => {
@@ -169,6 +170,9 @@ impl Scope<'_> {
     }
 
     pub(super) fn instance(&self, ty: &Type) -> Option<Instance> {
+        if let Type::Group(group) = ty {
+            return self.instance(&group.elem);
+        }
         let Type::Path(syn::TypePath { qself: None, path }) = ty else { return None };
         let segments = segments(path);
         match resolve(self.printer.tree, self.module, &segments, Namespace::Type)? {
@@ -204,6 +208,7 @@ impl Scope<'_> {
                 self.path(&path.path)
             }
             Expr::Binary(binary) => format!("({} {} {})", self.expr(&binary.left), binary.op.to_token_stream(), self.expr(&binary.right)),
+            Expr::Group(group) => self.expr(&group.expr),
             Expr::Cast(syn::ExprCast { expr, .. }) | Expr::Paren(syn::ExprParen { expr, .. }) => self.expr(expr),
             other => other.to_token_stream().to_string(),
         }
@@ -259,6 +264,6 @@ fn param_names(generics: &Generics) -> impl Iterator<Item = String> {
     })
 }
 
-fn segments(path: &Path) -> Vec<String> {
+pub(super) fn segments(path: &Path) -> Vec<String> {
     path.leading_colon.iter().map(|_| String::new()).chain(path.segments.iter().map(|segment| segment.ident.to_string())).collect()
 }

@@ -20,7 +20,7 @@ fn workspace(app: &str, base: &str, extra: &[(&str, &str)]) -> Vec<File> {
 }
 
 fn findings(released: &str, app: &str, base: &str, extra: &[(&str, &str)]) -> Vec<Finding> {
-    let listing = list(&workspace(released, "", &[])).unwrap();
+    let listing = list(&workspace(released, "", &[]), None).unwrap();
     check(&workspace(app, base, &[&[(LISTING, listing.as_str())], extra].concat()))
 }
 
@@ -67,15 +67,15 @@ app_base: mod
 sql_t: mod
 sql_t::m!: macro
 ";
-    assert_eq!(list(&workspace(app, "", &[&sql[..], &sources].concat())).unwrap(), expected);
+    assert_eq!(list(&workspace(app, "", &[&sql[..], &sources].concat()), None).unwrap(), expected);
     assert_eq!(Listing::parse(expected).unwrap().to_string(), expected);
 }
 
 #[test]
 fn next_listing_keeps_released_hidden_items_and_omits_unstable_ones() {
-    let listing = list(&workspace("#[doc(hidden)] pub fn old() {}", "", &[])).unwrap();
-    let files = workspace("#[doc(hidden)] pub fn old() {} #[doc(hidden)] pub fn new() {}", "pub struct S;", &[(LISTING, &listing)]);
-    assert_eq!(list(&files).unwrap(), "app: mod\napp::old(): fn()\napp_base: mod\n");
+    let listing = list(&workspace("#[doc(hidden)] pub fn old() {}", "", &[]), None).unwrap();
+    let files = workspace("#[doc(hidden)] pub fn old() {} #[doc(hidden)] pub fn new() {}", "pub struct S;", &[]);
+    assert_eq!(list(&files, Some(&listing)).unwrap(), "app: mod\napp::old(): fn()\napp_base: mod\n");
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn exceptions_need_a_matching_change_and_a_reason() {
     };
     let exception = "# A comment.\napp::f(): fn(&u8) # `&mut` coerces";
     assert!(run("pub fn f(a: &u8) {}", exception).is_empty());
-    assert!(run("generate!(f);", "app::f(): unlisted # a macro generates it").is_empty());
+    assert!(run("#[generate(f)] struct S;", "app::f(): unlisted # an attribute macro generates it").is_empty());
     assert_eq!(run("pub fn f(a: &u8) {}", "app::f(): fn(&u8)"), ["api-exception"]);
     assert_eq!(run("pub fn f(a: &mut u8) {}", exception), ["api-exception"]);
     assert_eq!(run("pub fn f(a: u8) {}", exception), ["api-break", "api-exception"]);
@@ -218,4 +218,95 @@ fn unreadable_input_fails_the_check() {
     assert!(check(&workspace("", "", &[]))[0].what.contains("the listing is missing"));
     assert!(findings("", "\npub fn", "", &[])[0].what.contains("app/src/lib.rs:"));
     assert!(findings("", "mod absent;", "", &[])[0].what.contains("app/src/absent.rs does not exist"));
+}
+
+#[test]
+fn hidden_variants_of_open_enums_are_unstable_unless_released() {
+    let app = "#[non_exhaustive] pub enum E { A, #[doc(hidden)] B }";
+    let listing = "app: mod\napp::E: enum\n  ::A: unit variant\n";
+    assert_eq!(list(&workspace(app, "", &[]), Some(listing)).unwrap(), listing);
+    expect(app, "#[non_exhaustive] pub enum E { A }", &["api-break app::E::B"]);
+    expect(app, app, &[]);
+}
+
+#[test]
+fn the_rust_sdk_is_checked() {
+    let manifest = ("sdk/rust/Cargo.toml", "[workspace]\n[package]\nname = 'sdk'");
+    let sdk = |code, listing| workspace("", "", &[manifest, ("sdk/rust/src/lib.rs", code), (LISTING, listing)]);
+    let listing = list(&sdk("pub fn connect() {}", ""), None).unwrap();
+    assert_eq!(check(&sdk("pub fn connect() {}", &listing)), []);
+    let found = check(&sdk("pub fn connect(port: u16) {}", &listing));
+    assert!(found[0].to_string().starts_with("sdk/rust/src/lib.rs:1: api-break: `sdk::connect()`"), "{found:?}");
+}
+
+#[test]
+fn generated_types_are_checked() {
+    let released = "macro_rules! types { ($($name:ident: $oid:literal;)*) => { pub enum Type { $($name,)* } } } types! { Bool: 16; }";
+    expect(released, "pub enum Type { Bool }", &[]);
+    expect(released, &released.replace("16;", "16; Text: 25;"), &["api-break app::Type::Text"]);
+    expect(released, &released.replace("pub enum", "#[non_exhaustive] pub enum"), &["api-break app::Type"]);
+}
+
+#[test]
+fn generated_associated_items_are_checked() {
+    let released = "macro_rules! get { ($vis:vis fn $type:ty) => { $vis fn get() -> $type {} } }
+        pub struct S; impl S { get!(pub fn u8); }
+        pub trait T { get!(fn u8); }";
+    expect(released, "pub struct S; impl S { pub fn get() -> u8 {} } pub trait T { fn get() -> u8 {} }", &[]);
+    expect(released, &released.replace("u8", "i8"), &["api-break app::S::get()", "api-break app::T::get()"]);
+}
+
+#[test]
+fn fragments_keep_their_meaning() {
+    let generated = "macro_rules! inner { ($type:tt $size:tt) => { impl $type { pub fn f() -> [u8; $size * 2] {} } } }
+        macro_rules! outer { ($type:ty, $size:expr, $hide:meta) => { inner!($type $size); #[$hide] pub fn g() {} } }
+        pub struct S; outer!(crate::S, 1 + 2, doc(hidden));";
+    expect("pub struct S; impl S { pub fn f() -> [u8; (1 + 2) * 2] {} }", generated, &[]);
+}
+
+#[test]
+fn macros_are_found_in_outer_modules_imports_and_other_crates() {
+    let released = "pub mod a { pub fn f(id: u8) {} }";
+    let definition = "macro_rules! m { ($name:ident) => { pub fn $name(id: $crate::Id) {} } }";
+    expect(released, &format!("type Id = u8; {definition} pub mod a {{ m!(f); }}"), &[]);
+    expect(released, &format!("type Id = u8; pub mod a {{ use crate::b::m; m!(f); }} mod b {{ {definition} pub(crate) use m; }}"), &[]);
+    expect(released, &format!("type Id = u8; macro_rules! define {{ () => {{ {definition} }} }} define!(); pub mod a {{ m!(f); }}"), &[]);
+    expect_with_base(released, "pub mod a { foundation::m!(f); }", &format!("pub type Id = u8; #[macro_export] {definition}"), &[]);
+}
+
+#[test]
+fn public_thread_locals_are_checked() {
+    let released = "thread_local! { static A: u8 = 0; pub static B: u8 = const { 0 }; }";
+    expect(released, &released.replace("u8", "i8"), &["api-break app::B"]);
+}
+
+#[test]
+fn a_macro_that_cannot_be_expanded_fails_the_check() {
+    for (app, cause) in [
+        ("mod private { m!(); }", "no definition found"),
+        ("struct S; impl S { m!(); }", "no definition found"),
+        ("trait T { m!(); }", "no definition found"),
+        ("include!(\"items.rs\");", "no definition found"),
+        ("macro_rules! m { (a) => {} } m!(b);", "no rule matches"),
+        ("macro_rules! m { () => { 1 } } m!();", "expected"),
+        ("macro_rules! m { () => { m!(); } } m!();", "too deep"),
+        ("macro_rules! m { () => {} } mod a { macro_rules! m { () => {} } m!(); }", "several macros"),
+    ] {
+        let found = findings("", app, "", &[]);
+        assert!(found[0].what.contains("app/src/lib.rs:1: cannot expand") && found[0].what.contains(cause), "{app}: {found:?}");
+    }
+    expect("", "#[cfg(test)] m!(); struct S; impl S { #[cfg(test)] m!(); } fn f() { m!(); }", &[]);
+}
+
+#[test]
+fn items_of_earlier_releases_stay_protected() {
+    let earlier = [("ci/fixtures/released/earlier/rust-api.txt", "app: mod\napp::both(): fn()\napp::old(): fn()\n")];
+    let latest = "pub fn both() {} pub fn new() {}";
+    let rules = |app: &str| -> Vec<&str> { findings(latest, app, "", &earlier).iter().map(|found| found.rule).collect() };
+    assert_eq!(rules(latest), ["api-break"]);
+    assert!(rules(&format!("{latest} pub fn old() {{}}")).is_empty());
+    let compat = format!("{latest} mod compat {{ pub fn old() {{}} }} #[doc(hidden)] pub use compat::old;");
+    assert!(rules(&compat).is_empty());
+    assert_eq!(rules(&compat.replace("old()", "old(a: u8)")), ["api-break"]);
+    assert_eq!(rules(&compat.replace("pub fn both", "fn both")), ["api-break"], "a break of both releases is reported once");
 }

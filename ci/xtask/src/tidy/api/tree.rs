@@ -1,4 +1,4 @@
-//! Parses the library crates into definitions, imports and impl blocks. Macros are not expanded.
+//! Parses the library crates into definitions, imports and impl blocks.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +6,7 @@ use syn::{Attribute, Generics, Ident, Item, ItemImpl, ItemMod, UseTree};
 
 use super::attributes::{has, is_hidden, is_test};
 use super::listing::Location;
-use super::{Sources, crates};
+use super::{Sources, crates, expansion, outline};
 
 /// An index into [`Tree::defs`].
 pub(super) type Id = usize;
@@ -21,6 +21,16 @@ pub(super) struct Tree {
     pub(super) crates: BTreeMap<Id, HashMap<String, Id>>,
     /// Each impl block with its module.
     pub(super) impls: Vec<(Id, ItemImpl)>,
+    /// Empty once the tree is complete.
+    pub(super) invocations: Vec<Invocation>,
+}
+
+/// A macro invocation among a module's items that awaits expansion.
+pub(super) struct Invocation {
+    pub(super) module: Id,
+    /// Holds the files of the module's children.
+    pub(super) folder: String,
+    pub(super) call: syn::Macro,
 }
 
 /// A module, type, trait, function, constant or macro.
@@ -80,6 +90,7 @@ impl Tree {
             tree.crates.insert(root, dependencies.collect());
             tree.add_file(sources, root, library.root_file.rsplit_once('/').map_or("", |(folder, _)| folder))?;
         }
+        expansion::expand_all(&mut tree, sources)?;
         Ok(tree)
     }
 
@@ -99,12 +110,12 @@ impl Tree {
     /// `folder` holds the files of the module's children.
     fn add_file(&mut self, sources: &Sources, module: Id, folder: &str) -> Result<(), String> {
         let path = &self.defs[module].location.file;
-        let file = syn::parse_file(sources[path.as_str()]).map_err(|cause| format!("{path}:{}: {cause}", cause.span().start().line))?;
+        let file = outline::parse(sources[path.as_str()]).map_err(|cause| format!("{path}:{}: {cause}", cause.span().start().line))?;
         self.defs[module].hidden |= is_hidden(&file.attrs);
         file.items.into_iter().try_for_each(|item| self.add_item(sources, module, folder, item))
     }
 
-    fn add_item(&mut self, sources: &Sources, module: Id, folder: &str, item: Item) -> Result<(), String> {
+    pub(super) fn add_item(&mut self, sources: &Sources, module: Id, folder: &str, item: Item) -> Result<(), String> {
         let private = syn::Visibility::Inherited;
         let (attrs, vis, ident, namespace) = match item {
             Item::Mod(item) if !is_test(&item.attrs) => return self.add_module(sources, module, folder, item),
@@ -121,6 +132,10 @@ impl Tree {
                 let name = item.rename.as_ref().map_or(&item.ident, |(_, name)| name);
                 let source = Source::Imported(vec![String::new(), item.ident.to_string()]);
                 self.bind(module, name, &item.attrs, (&item.vis).into(), source);
+                return Ok(());
+            }
+            Item::Macro(item) if item.ident.is_none() && !is_test(&item.attrs) => {
+                self.invocations.push(Invocation { module, folder: folder.to_string(), call: item.mac });
                 return Ok(());
             }
             Item::Struct(ref item) => (&item.attrs, &item.vis, &item.ident, Namespace::Type),

@@ -1,0 +1,256 @@
+"""Upgrades from 0.2.0 (feature levels 4 and 5) while clients use SQL, JSON and the disk tier."""
+
+import contextlib
+import functools
+import itertools
+import json
+import random
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from judge import resp
+from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.sharded import ShardedCluster
+from judge.sql import Endpoint, partitioned, sql_process
+
+from replica_set.upgrade_steps import WORKLOAD, Call, Load, Workload, finalize, lead, restart, under_load, wait_level
+
+LEVEL_WITHOUT_DISK = 4
+LEVEL_WITH_DISK = 5
+DISK_FLAGS = ["--disk-limit", "256mb", "--disk-spill-all", "yes"]
+# The old release stores each as a string, a document and a row. They are much larger than what the load writes.
+VALUE_BYTES = 8192
+VALUES = [random.Random(number).randbytes(VALUE_BYTES // 2).hex() for number in range(40)]
+# Only small documents move to disk, so a document holds the start of its value.
+DOCUMENT_TEXT_BYTES = 300
+SCHEMA = """
+    CREATE TABLE archive (id int PRIMARY KEY, body text);
+    CREATE TABLE event (id int PRIMARY KEY, detail jsonb, state text);
+    CREATE INDEX ON event (state)
+"""
+# Writes are idempotent, because they are retried when their outcome is unknown.
+JSON_WORKLOAD: Workload = [
+    ('JSON.SET order:$n $ {"id":$n,"state":"new"}', "JSON.GET order:$n $.id", b"[$n]"),
+    ('JSON.MERGE order:$n $ {"state":"paid"}', "JSON.GET order:$n $.state", b'["paid"]'),
+]
+SQL_WORKLOAD: Workload = [
+    ("INSERT INTO event VALUES ($n, '[$n]', 'new') ON CONFLICT DO NOTHING", "SELECT detail->>0 FROM event WHERE id = $n", b"$n"),
+    ("UPDATE event SET state = 'paid$n' WHERE id = $n", "SELECT id FROM event WHERE state = 'paid$n'", b"$n"),
+]
+# A broken connection, an unknown outcome, a serialization failure, a shutdown and an unavailable leader.
+RETRIED_SQLSTATES = {None, "08007", "40001", "57P01", "57P03"}
+
+
+@dataclass(frozen=True)
+class Release:
+    server: Path
+    sql: Path
+
+    @property
+    def command(self) -> list[str]:
+        return ["env", f"COREWHEEL_SQL={self.sql}", str(self.server)]
+
+
+def replica_set(old: Release, new: Release) -> None:
+    """Each release opens the other's incremental snapshots, from its own directory and from a leader."""
+    group = ReplicaSet(str(old.server), flags=DISK_FLAGS)
+    configure(group, old)
+    first, second, third = group.nodes
+    with group, application(group.call, [group]) as app:
+        app.check_cold()
+        app.roll(group, [first, second], new)
+        print("  an old node catches up from a new leader")
+        catch_up(group, third)
+        app.check_as_leader(group, third)
+        print("  a new node catches up from an old leader")
+        catch_up(group, first)
+        app.check_as_leader(group, first)
+        app.roll(group, [third], new)
+        wait_level(group.nodes, LEVEL_WITH_DISK)
+        print("  rolling back")
+        app.roll(group, group.nodes, old)
+        print("  upgrading again")
+        app.roll(group, group.nodes, new)
+        app.finish(new)
+
+
+def enabling_disk(old: Release, new: Release) -> None:
+    """A cluster at level 4 gets the disk tier with the upgrade, and incremental snapshots only once that is finalized."""
+    group = ReplicaSet(str(old.server))
+    configure(group, old)
+    with group, application(group.call, [group]) as app:
+        for node in group.nodes:
+            node.flags += DISK_FLAGS
+            app.roll(group, [node], new)
+        wait_level(group.nodes, LEVEL_WITHOUT_DISK)
+        assert not saves_incrementally(group.leader())
+        app.finish(new)
+
+
+def sharded(old: Release, new: Release) -> None:
+    """SQL spans groups of both releases, and partitions with cold data move between them in both directions."""
+    cluster = ShardedCluster(str(old.server), nodes=1, flags=DISK_FLAGS)
+    main = cluster.first
+    other = cluster.create_group("other")
+    configure(main, old)
+    configure(other, old)
+    with cluster:
+        cluster.start_group("other", other)
+        cluster.rebalance()
+        with application(cluster.call, [main, other]) as app:
+            app.roll(other, other.nodes, new)
+            cluster.drain("main")
+            app.check_cold()
+            cluster.rebalance()
+            app.check_cold()
+            app.roll(main, main.nodes, new)
+            app.finish(new)
+
+
+CASES = (replica_set, enabling_disk, sharded)
+
+
+@dataclass
+class Application:
+    """The clients of a cluster, and the upgrade steps after which they check their data."""
+
+    call: Call
+    groups: Sequence[ReplicaSet]
+    loads: Sequence[Load] = ()
+
+    @property
+    def nodes(self) -> list[Node]:
+        return [node for group in self.groups for node in group.nodes]
+
+    def roll(self, group: ReplicaSet, nodes: Sequence[Node], release: Release) -> None:
+        for node in nodes:
+            # The next release must open both a snapshot and the log after it.
+            save(node)
+            self.advance()
+            restart(group, node, *release.command)
+            self.check_as_leader(group, node)
+            assert Path(f"/proc/{node.pid}/exe").samefile(release.server)
+            assert Path(f"/proc/{sql_process(node.pid)}/exe").samefile(release.sql)
+
+    def finish(self, release: Release) -> None:
+        """Finalizes the upgrade, changes the schema, and restarts at the new level."""
+        leader = self.groups[0].leader()
+        finalize(str(release.server), leader, 0, "--yes")
+        wait_level(self.nodes, leader.status()["highest_feature_level"])
+        query(leader, "ALTER TABLE archive ADD IF NOT EXISTS revision int DEFAULT 1")
+        for group in self.groups:
+            assert saves_incrementally(group.leader())
+            self.roll(group, [group.leader()], release)
+        assert query(leader, "SELECT sum(revision) FROM archive") == [(len(VALUES),)]
+
+    def check_as_leader(self, group: ReplicaSet, node: Node) -> None:
+        if group.leader() is not node:
+            lead(group, node)
+        self.advance()
+        self.check_cold()
+        group.verify()
+
+    def advance(self) -> None:
+        for load in self.loads:
+            load.advance()
+
+    def check_cold(self) -> None:
+        """Checks that what the old release stored is intact, and comes from the leaders' disks."""
+        with contextlib.ExitStack() as paused:
+            # The load's own disk reads would hide a value that is served from memory.
+            for load in self.loads:
+                paused.enter_context(load.round_lock)
+            string_and_row_bytes = 2 * len(VALUES) * VALUE_BYTES
+            wait_for("cold values", lambda: self.spill_total("spill_live_bytes") >= string_and_row_bytes)
+            with self.reading_from_disk("strings"):
+                for number, value in enumerate(VALUES):
+                    assert self.call("GET", f"string:{number}").decode() == value
+            with self.reading_from_disk("documents"):
+                for number, value in enumerate(VALUES):
+                    assert json.loads(self.call("JSON.GET", f"document:{number}")) == {"text": value[:DOCUMENT_TEXT_BYTES]}
+            for node in self.nodes:
+                with self.reading_from_disk("rows"):
+                    assert query(node, "SELECT id, body FROM archive ORDER BY id") == list(enumerate(VALUES))
+
+    @contextlib.contextmanager
+    def reading_from_disk(self, what: str) -> Iterator[None]:
+        counters = ("spill_reads", "spill_blocking_reads")
+        target = self.spill_total(*counters) + len(VALUES)
+        yield
+        wait_for(f"a disk read for each of the {what}", lambda: self.spill_total(*counters) >= target)
+
+    def spill_total(self, *fields: str) -> int:
+        total = 0
+        for group in self.groups:
+            with group.leader().client() as client:
+                info = resp.info(client, "spill")
+            total += sum(int(info[field]) for field in fields)
+        return total
+
+
+@contextlib.contextmanager
+def application(call: Call, groups: Sequence[ReplicaSet]) -> Iterator[Application]:
+    """Stores `VALUES` and starts the load. At the end, every acknowledged write must be present."""
+    app = Application(call, groups)
+    with Endpoint(app.nodes[0].spare_port).wait_ready() as connection:
+        connection.execute(partitioned(SCHEMA, count=4))
+        for number, value in enumerate(VALUES):
+            call("SET", f"string:{number}", value)
+            call("JSON.SET", f"document:{number}", "$", json.dumps({"text": value[:DOCUMENT_TEXT_BYTES]}))
+            connection.execute("INSERT INTO archive VALUES (%s, %s)", [number, value])
+    nodes = itertools.cycle(app.nodes)
+
+    def call_sql(*words: str) -> bytes:
+        rows = try_query(next(nodes), " ".join(words))
+        return ",".join(str(value) for (value,) in rows).encode()
+
+    with under_load(call, [*WORKLOAD, *JSON_WORKLOAD]) as commands, under_load(call_sql, SQL_WORKLOAD) as statements:
+        app.loads = [commands, statements]
+        yield app
+
+
+def configure(group: ReplicaSet, release: Release) -> None:
+    for node in group.nodes:
+        node.command = release.command
+        Endpoint.enable(node)
+
+
+def catch_up(group: ReplicaSet, node: Node) -> None:
+    """Empties a follower, which then receives the leader's spill files."""
+    node.wipe()
+    assert saves_incrementally(group.leader())
+    node.start()
+    group.wait_healthy()
+    group.verify()
+    assert list(node.dir.glob("raft/snap-*/*.spill")), sorted(node.dir.rglob("*"))
+
+
+def saves_incrementally(node: Node) -> bool:
+    save(node)
+    latest = max(node.dir.glob("snap/*/manifest")).parent
+    return any(latest.glob("*.spill"))
+
+
+def save(node: Node) -> None:
+    # `SAVE` fails while the node writes a snapshot of its own accord.
+    wait_for("a snapshot", functools.partial(node.call, "SAVE"))
+
+
+def query(node: Node, sql: str) -> list[tuple[Any, ...]]:
+    [rows] = wait_for(sql, lambda: [try_query(node, sql)])
+    return rows
+
+
+def try_query(node: Node, sql: str) -> list[tuple[Any, ...]]:
+    """Raises `Refused` for the errors that a restart may cause."""
+    try:
+        with Endpoint(node.spare_port).connect() as connection:
+            cursor = connection.execute(sql)
+            return cursor.fetchall() if cursor.description else []
+    except psycopg.Error as error:
+        if error.sqlstate in RETRIED_SQLSTATES:
+            raise Refused(error) from error
+        raise
