@@ -85,7 +85,7 @@ def hot_restart_saves(root: Path) -> None:
         os.kill(server.pid, signal.SIGUSR2)
         deadline = time.monotonic() + 60
         while server.alive():
-            assert time.monotonic() < deadline, server.log()
+            assert time.monotonic() < deadline, f"timed out waiting for the server:\n{server.log()}"
             time.sleep(0.05)
         try:
             assert client.call("DBSIZE") == 2
@@ -116,9 +116,49 @@ def foreign_files(root: Path) -> None:
     assert all((volume / "lost+found").is_dir() for volume in volumes)
 
 
+def shared_directories(root: Path) -> None:
+    """The data directory and the backup store may be directories that the user already works in."""
+    data = root / "data"
+    store = root / "store"
+    names = ["data/report.tmp", "data/log/development.log", "data/log/upload.tmp", "data/snap/firefox/profile", "data/spill/oil.spill"]
+    names += ["store/report.tmp", "store/project/draft.tmp", "server.toml.new", "users.acl.new", "keys.jsonl.tmp"]
+    names += [f"store/{'d4' * 16}/{name}" for name in ("draft.tmp", "logs/old.zst")]
+    for name in names:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(name)
+    (store / "project/empty").mkdir()
+    before = contents(root)
+    (root / "server.toml").write_text("timeout = 0\n")
+    (root / "users.acl").write_text("user default on nopass ~* &* +@all\n")
+    for start in (1, 2):
+        with serve(data, "--config", f"{root}/server.toml", "--aclfile", f"{root}/users.acl") as (server, client):
+            assert client.call("INCR", "starts") == start
+            for command in ("SAVE", "ACL SAVE", "CONFIG REWRITE"):
+                assert client.call(*command.split()) == b"OK", command
+            source = ["--force", "--from", f"127.0.0.1:{server.port}"]
+            run("export", "jsonl", root / "keys.jsonl", *source)
+            for target in ("-", str(store)):
+                assert "name a regular file" in run("export", "jsonl", target, *source, status=2)
+        run("backup", "create", "--dir", data, "--to", store)
+    run("backup", "prune", "--from", store, "--keep", "1")
+    run("check", data)
+    assert not before.items() - contents(root).items()
+    assert (store / "project/empty").is_dir()
+
+
+def occupied_names(root: Path) -> None:
+    """A first start keeps a file of the user's that has a name which the server needs."""
+    for name in ("unlogged", "node"):
+        file = root / name / name
+        file.parent.mkdir()
+        file.write_text("notes\n")
+        assert str(file) in run("server", "--cores", "0", "--port", "0", "--dir", file.parent, status=1)
+        assert file.read_text() == "notes\n"
+
+
 def main() -> None:
     os.umask(0o022)
-    for case in (skewed_wal, snapshot_only, hot_restart_saves, private_files, foreign_files):
+    for case in (skewed_wal, snapshot_only, hot_restart_saves, private_files, foreign_files, shared_directories, occupied_names):
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print(f"ok {case.__name__}")

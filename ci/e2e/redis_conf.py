@@ -49,6 +49,7 @@ def check_lifecycle(folder: Path) -> None:
         "databases 512\nappendonly yes\nappendfsync everysec\nrequirepass first\ntcp-backlog 511\nuser app on >pw ~* +@all\n"
     )
     with daemon(conf, pidfile) as pid, Client(port) as client:
+        wait_for("loading", lambda: "serving:" in log.read_text())
         assert client.call("PING").startswith("NOAUTH")
         assert [client.call("AUTH", "first"), client.call("SELECT", "511"), client.call("SET", "k", "v")] == [b"OK"] * 3
 

@@ -5,7 +5,7 @@ use super::Defaults;
 use super::user::{RuleError, joined};
 use shards::acl::{BadRule, Permissions, SYNTAX};
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// The built-in roles and their rules. A role of the same name in an ACL file overrides one.
 const BUILT_IN: &[(&str, &str)] = &[
@@ -42,16 +42,22 @@ pub struct Roles(BTreeMap<Box<[u8]>, Arc<Permissions>>);
 
 impl Default for Roles {
     fn default() -> Roles {
-        Roles(BUILT_IN.iter().map(|(name, _)| (name.as_bytes().into(), Arc::new(built_in(name.as_bytes()).expect("built in")))).collect())
+        Roles(PARSED_BUILT_IN.0.clone())
     }
 }
 
-fn built_in(name: &[u8]) -> Option<Permissions> {
-    let (_, rules) = BUILT_IN.iter().find(|(known, _)| known.as_bytes() == name)?;
-    let mut permissions = Permissions::none(false);
-    rules.split_ascii_whitespace().for_each(|rule| permissions.apply(rule.as_bytes(), false).expect("built-in rules are valid"));
-    Some(permissions)
-}
+/// A rule with a category visits every command, so the rules are parsed only once.
+static PARSED_BUILT_IN: LazyLock<Roles> = LazyLock::new(|| {
+    let mut roles = BTreeMap::new();
+    for (name, rules) in BUILT_IN {
+        let mut permissions = Permissions::none(false);
+        for rule in rules.split_ascii_whitespace() {
+            permissions.apply(rule.as_bytes(), false).expect("built-in rules are valid");
+        }
+        roles.insert(name.as_bytes().into(), Arc::new(permissions));
+    }
+    Roles(roles)
+});
 
 impl Roles {
     /// A role's permissions.
@@ -71,7 +77,7 @@ impl Roles {
 
     /// The ACL lines of custom and modified roles: `role cache-reader %R~cache:* resetchannels -@all +get`.
     pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
-        let changed = self.0.iter().filter(|(name, permissions)| built_in(name).is_none_or(|built_in| built_in != ***permissions));
+        let changed = self.0.iter().filter(|(name, permissions)| PARSED_BUILT_IN.get(name) != Some(*permissions));
         changed.map(|(name, permissions)| [b"role ", &**name, b" ", &permissions.describe()].concat())
     }
 
@@ -113,7 +119,7 @@ impl Roles {
 
     /// Removes a custom role or resets a built-in one. Returns whether anything changed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
-        match built_in(name).map(Arc::new) {
+        match PARSED_BUILT_IN.get(name).cloned() {
             Some(permissions) => self.0.insert(name.into(), permissions.clone()) != Some(permissions),
             None => self.0.remove(name).is_some(),
         }

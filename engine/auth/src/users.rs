@@ -392,7 +392,7 @@ impl Users {
     /// # Errors
     /// If an I/O operation fails.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let temporary = path.with_added_extension("new");
+        let temporary = base::temporary::beside(path);
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         if let Ok(previous) = fs::metadata(path) {
             file.set_permissions(previous.permissions())?;

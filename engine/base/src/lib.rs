@@ -11,4 +11,5 @@ pub mod host_memory;
 pub mod mesh;
 pub mod request;
 pub mod slot_map;
+pub mod temporary;
 pub mod text_file;

@@ -68,6 +68,12 @@ impl DataDir {
         self.root.join(format!("c{core}.graph"))
     }
 
+    /// Whether `name` is a state file or the spill folder in the root.
+    pub(crate) fn is_own_entry(&self, name: &str) -> bool {
+        let fixed = [self.node(), self.following(), self.namespaces(), self.unlogged(), self.spill()];
+        fixed.contains(&self.root.join(name)) || graph_file_core(name).is_some()
+    }
+
     /// The directory of all WAL segments and generation manifests.
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
@@ -107,6 +113,11 @@ impl DataDir {
     pub fn manifest(&self, id: u64) -> PathBuf {
         self.snapshot(id).join(MANIFEST_NAME)
     }
+}
+
+/// The core that owns the graph file with this name.
+pub(crate) fn graph_file_core(name: &str) -> Option<u16> {
+    name.strip_prefix('c')?.strip_suffix(".graph")?.parse().ok()
 }
 
 /// Creates or truncates a file. A new file is accessible only to its owner.

@@ -4,7 +4,7 @@
 //! snapshot file, with checksums and encryption. The first block is [`FORMAT`] and the last is [`END`]; the caller supplies the others.
 
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::data_dir::{DataDir, UNFINISHED, unfinished};
+use crate::data_dir::{DataDir, UNFINISHED, graph_file_core, unfinished};
 use crate::recovery::{Chunks, NodeIdentity};
 use crate::server::Context;
 use crate::task::{Outcome, Rest, Task, TaskContext};
@@ -204,7 +204,7 @@ async fn write(ctx: &TaskContext, path: &Path, header: SegmentHeader, keys: Keyr
 /// Removes the file of `core`, and those that a server with more cores has left.
 async fn remove(ctx: &TaskContext, directory: &DataDir, first_unused: u16, core: Option<u16>) -> Ended {
     for entry in ctx.list(directory.root()).await? {
-        let owner = entry.name.strip_prefix('c').and_then(|name| name.trim_end_matches(UNFINISHED).strip_suffix(".graph")?.parse().ok());
+        let owner = graph_file_core(entry.name.trim_end_matches(UNFINISHED));
         if owner.is_some_and(|owner: u16| owner >= first_unused || Some(owner) == core) {
             match ctx.unlink(&directory.root().join(&entry.name)).await {
                 // Another core was quicker.

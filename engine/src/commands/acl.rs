@@ -401,12 +401,14 @@ pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
 #[cfg(test)]
 mod tests {
     #[test]
-    fn rules_for_unreleased_commands_need_level_4() {
-        let released = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
-        for name in
-            shards::command::COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty()).map(|command| command.full_name)
-        {
-            assert_ne!(released.lines().any(|line| line.strip_prefix("command ") == Some(name)), super::is_level_4(name), "{name}");
+    fn rules_need_the_level_that_released_their_command() {
+        let level_3 = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
+        let level_5 = include_str!("../../../ci/fixtures/released/9c5a79c/surface.txt");
+        for command in shards::command::COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty()) {
+            let name = command.full_name;
+            let is_in = |surface: &str| surface.lines().any(|line| line.strip_prefix("command ") == Some(name));
+            assert!(is_in(level_5), "0.2.0 cannot load a rule for {name}: require level 6 for it in `check_level`, and test that here");
+            assert_ne!(is_in(level_3), super::is_level_4(name), "{name}");
         }
     }
 }

@@ -14,7 +14,9 @@ use persistence::task::Task;
 use persistence::wal::FileOwner;
 use persistence::wal::replicated::Position;
 use replication::{Batch, Event, Request};
+use shards::Shard;
 use shards::wal::Manifest;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -218,6 +220,19 @@ impl ReplicaSet {
 }
 
 impl Member {
+    /// Whether replay up to `total` batches must wait for cold values. Starts their reads.
+    ///
+    /// The values were in memory when this core offered the batches, but some may have been spilled while it waited for the other cores.
+    pub(crate) fn replay_awaits_disk(&self, total: u64, shard: &Shard, partitions: &Range<u16>) -> bool {
+        let unapplied = total.saturating_sub(self.batches_applied) as usize;
+        let mut is_ready = true;
+        for event in self.events.iter().take(unapplied) {
+            let Event::Apply(batch) = event else { break };
+            is_ready &= prefetch(batch, shard, partitions);
+        }
+        !is_ready
+    }
+
     /// Whether definitions were announced since the last call. The caller must then apply the newest settings.
     pub(crate) fn adopts_definitions(&mut self, set: &ReplicaSet) -> bool {
         let version = set.definitions_version.load(SeqCst);

@@ -133,6 +133,7 @@ impl Audit {
     }
 
     /// Whether there is an audit log.
+    #[inline]
     pub fn is_on(&self) -> bool {
         self.entries.get().is_some()
     }

@@ -49,7 +49,13 @@ impl ServerOptions {
         settings.dir.clone_from(&self.dir);
         settings.fixed.extend(OPTIONS.iter().map(|option| (option.name, option.default.to_owned())));
         for (name, entry) in sources.in_order() {
-            self.apply_entry(settings, name, entry).map_err(|error| ConfigError::Setting { location: entry.location(name), error })?;
+            if let Err(error) = self.apply_entry(settings, name, entry) {
+                // The text comes first, because `off` is a word of its own for settings such as `log-levels`.
+                let is_boolean = entry.as_boolean().is_some_and(|boolean| self.apply_entry(settings, name, &boolean).is_ok());
+                if !is_boolean {
+                    return Err(ConfigError::Setting { location: entry.location(name), error });
+                }
+            }
             settings.dir.clone_from(&self.dir);
         }
         for (name, value) in self.flags_of_settings() {
@@ -167,5 +173,43 @@ fn parse_switch(text: &str) -> Result<Switch, &'static str> {
         "yes" => Ok(Switch::On),
         "no" => Ok(Switch::Off),
         _ => Switch::from_str(text, true).map_err(|_| "expected on or off"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    fn load(path: &str, text: &str) -> Result<(ServerOptions, Settings), ConfigError> {
+        let mut options = ServerOptions::default();
+        let mut settings = Settings::default();
+        options.apply(&mut settings, &ConfigSources::of(Path::new(path), text)?)?;
+        Ok((options, settings))
+    }
+
+    #[test]
+    fn every_spelling_of_a_socket_mode_is_octal() {
+        let toml = ["660", "0o660", "0o0660", "0o6_60", "0x1b0", "'660'", "660 # not 0o1224"]
+            .map(|mode| ("a.toml", format!("unixsocketperm = {mode}")));
+        let yaml = ["660", "0o660", "0x1b0", "'0660'"].map(|mode| ("a.yaml", format!("# é\nunixsocketperm: {mode}")));
+        for (path, text) in toml.iter().chain(&yaml) {
+            assert_eq!(load(path, text).unwrap().0.unixsocketperm, Some(0o660), "{text}");
+        }
+        // YAML's versions disagree on a leading zero.
+        let leading_zero = load("a.yaml", "unixsocketperm: 0660");
+        assert!(leading_zero.ok().is_none_or(|(options, _)| options.unixsocketperm == Some(0o660)));
+    }
+
+    #[test]
+    fn a_word_is_a_boolean_only_for_a_switch() {
+        for (word, flag) in [("true", true), ("On", true), ("y", true), ("false", false), ("off", false), ("no", false)] {
+            let yaml = load("a.yaml", &format!("protected-mode: {word}")).unwrap();
+            let xml = load("a.xml", &format!("<a><protected-mode>{word}</protected-mode></a>")).unwrap();
+            assert_eq!([yaml.1.protected_mode, xml.1.protected_mode], [flag; 2], "{word}");
+        }
+        let (_, settings) = load("a.yaml", "log-levels: off\nsentinel-master-name: on").unwrap();
+        assert_eq!(settings.sentinel_master_name, "on");
+        assert!(load("a.yaml", "timeout: off").is_err());
     }
 }

@@ -70,6 +70,17 @@ impl Entry {
         }
     }
 
+    /// The entry with a boolean value, if a native file spells one as text.
+    pub(super) fn as_boolean(&self) -> Option<Entry> {
+        let flag = match self.value.as_str()?.to_ascii_lowercase().as_str() {
+            "true" | "on" | "yes" | "y" => true,
+            "false" | "off" | "no" | "n" => false,
+            _ => return None,
+        };
+        let is_in_native_file = self.syntax == Syntax::Native && matches!(self.source, Source::File(_));
+        is_in_native_file.then(|| Entry { value: flag.into(), ..self.clone() })
+    }
+
     /// Identifies the entry in an error. The value is omitted because it may be a password.
     pub(super) fn location(&self, name: &str) -> String {
         match (&self.source, self.line) {
@@ -126,17 +137,24 @@ impl ConfigSources {
     /// Parses the contents of a file in any supported format.
     pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
         let invalid = |reason: &dyn fmt::Display| ConfigError::syntax(path.display(), reason);
-        let table: BTreeMap<String, Option<toml::Value>> = match Format::detect(path, text) {
+        let format = Format::detect(path, text);
+        let table: BTreeMap<String, Option<toml::Value>> = match format {
             Format::Redis => return ConfigSources::of_redis_conf(path, text),
             Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
-            Format::Yaml => serde_saphyr::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Yaml => serde_saphyr::from_str_with_options(text, yaml_options()).map_err(|error| invalid(&error))?,
             Format::Xml => xml::parse(text).map_err(|error| invalid(&error))?,
             Format::Toml => toml::from_str(text).map_err(|error| invalid(&error))?,
         };
         let mut sources = ConfigSources::default();
         for (name, value) in table {
             let value = value.ok_or_else(|| invalid(&format!("{name}: null is not a valid value; remove the entry to use the default")))?;
-            sources.entries.insert(canonical_name(&name), Entry::new(value, Source::File(path.to_owned()), Syntax::Native));
+            let setting = canonical_name(&name);
+            let value = match value.as_integer() {
+                // The digits of a file mode are octal, so `660` is valid as it stands. But the parsers have turned `0o660` into 432.
+                Some(mode) if setting == "unixsocketperm" && has_radix_prefix(format, text, &name) => format!("{mode:o}").into(),
+                _ => value,
+            };
+            sources.entries.insert(setting, Entry::new(value, Source::File(path.to_owned()), Syntax::Native));
         }
         Ok(sources)
     }
@@ -230,6 +248,26 @@ impl ConfigSources {
     pub(super) fn has_redis_conf(&self) -> bool {
         self.has_redis_conf
     }
+}
+
+/// Words such as `off` stay text, because only the setting knows whether they are booleans.
+fn yaml_options() -> serde_saphyr::Options {
+    serde_saphyr::options! { strict_booleans: true }
+}
+
+/// Whether the integer called `name` is written with a prefix such as `0o`.
+fn has_radix_prefix(format: Format, file: &str, name: &str) -> bool {
+    let start = || match format {
+        Format::Toml => Some(toml::de::DeTable::parse(file).ok()?.get_ref().get(name)?.span().start),
+        Format::Yaml => {
+            let table: BTreeMap<String, serde_saphyr::Spanned<Option<toml::Value>>> =
+                serde_saphyr::from_str_with_options(file, yaml_options()).ok()?;
+            usize::try_from(table.get(name)?.defined.span().byte_offset()?).ok()
+        }
+        Format::Json | Format::Xml | Format::Redis => None,
+    };
+    let prefix = start().and_then(|start| file.get(start..start + 2));
+    matches!(prefix, Some("0o" | "0x" | "0b"))
 }
 
 /// Whether two `NAME RULES` definitions are for the same user or role.

@@ -133,7 +133,7 @@ impl Settings {
 
 /// Replaces a file atomically and preserves its permissions.
 fn replace_file(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
+    let temporary = base::temporary::beside(path);
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.set_permissions(fs::metadata(path)?.permissions())?;
     file.write_all(text.as_bytes())?;

@@ -650,6 +650,7 @@ impl Settings {
     }
 
     /// The memory limit for all client buffers; zero for no limit.
+    #[inline]
     pub fn client_bytes_max(&self) -> u64 {
         match self.client_share {
             ClientShare::Bytes(bytes) => bytes,
@@ -658,6 +659,7 @@ impl Settings {
     }
 
     /// The output limit of a class.
+    #[inline]
     pub fn output_limit(&self, class: ClientClass) -> OutputLimit {
         self.output_limits[class as usize]
     }

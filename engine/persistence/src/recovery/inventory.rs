@@ -3,7 +3,8 @@
 use super::chunks::{read_front, read_whole};
 use super::error::{Loss, RecoveryError};
 use super::plan::{History, Missing, RequiredStream};
-use crate::data_dir::{DataDir, UNFINISHED};
+use crate::data_dir::{DataDir, KEPT, UNFINISHED};
+use crate::snapshot::Unlogged;
 use crate::task::TaskContext;
 use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
@@ -14,6 +15,9 @@ use shards::wal::{
 };
 use std::io;
 use std::path::Path;
+
+/// Enough for the line in the `unlogged` file.
+const UNLOGGED_READ_BYTES: usize = 64 << 10;
 
 /// The directory's contents, as read by core 0.
 pub(crate) struct Inventory {
@@ -53,8 +57,8 @@ impl Inventory {
         for path in [directory.log(), directory.snapshots()] {
             ctx.make_directory(&path).await?;
         }
-        let log = list_finished(ctx, &directory.log()).await?;
-        let snapshots = list_finished(ctx, &directory.snapshots()).await?;
+        let log = list_own(ctx, &directory.log(), is_log_file).await?;
+        let snapshots = list_own(ctx, &directory.snapshots(), |name| snapshot_id(name).is_some()).await?;
         // A killed process may have left directory entries unsynced. Make them durable before anything depends on them.
         for path in [directory.root().to_owned(), directory.log(), directory.snapshots()] {
             ctx.sync_directory(&path).await?;
@@ -191,21 +195,33 @@ async fn sync_parent(ctx: &TaskContext, directory: &DataDir) -> Result<(), Recov
     }
 }
 
-/// Deletes a directory's incomplete files and lists the rest.
-async fn list_finished(ctx: &TaskContext, path: &Path) -> Result<Vec<Listed>, RecoveryError> {
-    let (unfinished, finished): (Vec<Listed>, Vec<Listed>) =
-        ctx.list(path).await?.into_iter().partition(|entry| !entry.is_directory && entry.name.ends_with(UNFINISHED));
-    for entry in unfinished {
-        ctx.unlink(&path.join(entry.name)).await?;
+/// Lists the server's own entries in a directory, and deletes the incomplete ones. The directory may also hold the user's files.
+async fn list_own(ctx: &TaskContext, path: &Path, is_own: impl Fn(&str) -> bool) -> Result<Vec<Listed>, RecoveryError> {
+    let mut finished = Vec::new();
+    for entry in ctx.list(path).await? {
+        if is_own(&entry.name) {
+            finished.push(entry);
+        } else if !entry.is_directory && entry.name.strip_suffix(UNFINISHED).is_some_and(&is_own) {
+            ctx.unlink(&path.join(entry.name)).await?;
+        }
     }
     Ok(finished)
+}
+
+fn is_log_file(name: &str) -> bool {
+    let name = name.strip_suffix(KEPT).unwrap_or(name);
+    segment_of(name).is_some() || opening_generation(name).is_some()
 }
 
 /// Deletes a snapshot that has no manifest. Unknown files are left in place, along with their directory.
 pub(crate) async fn delete_snapshot(ctx: &TaskContext, directory: &DataDir, id: u64) -> Result<(), FileFailure> {
     let folder = directory.snapshot(id);
     let files = ctx.list(&folder).await?;
-    let is_ours = |name: &str| name.ends_with(UNFINISHED) || snapshot_file_core(name).is_some() || LinkedSegment::of_name(name).is_some();
+    let is_ours = |name: &str| {
+        let finished = name.strip_suffix(UNFINISHED);
+        let name = finished.unwrap_or(name);
+        finished == Some(MANIFEST_NAME) || snapshot_file_core(name).is_some() || LinkedSegment::of_name(name).is_some()
+    };
     for file in files.iter().filter(|file| is_ours(&file.name)) {
         ctx.unlink(&folder.join(&file.name)).await?;
     }
@@ -224,14 +240,21 @@ async fn find_node(
     is_new: bool,
     level: FeatureLevel,
 ) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
-    let listed = list_finished(ctx, directory.root()).await?;
+    let listed = list_own(ctx, directory.root(), |name| directory.is_own_entry(name)).await?;
+    let has_node = listed.iter().any(|entry| entry.name == "node");
     if listed.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
+        // The server writes `node` first. Starting anyway would overwrite the file once a namespace is unlogged.
+        if is_new && !has_node && Unlogged::parse(&read_front(ctx, &directory.unlogged(), UNLOGGED_READ_BYTES).await?).is_none() {
+            let path = directory.unlogged();
+            let reason = format!("{} is not Corewheel's, which needs that name; move it, or choose another --dir", path.display());
+            return Err(RecoveryError::Machine(reason));
+        }
         ctx.unlink(&directory.unlogged()).await?;
     }
     if listed.iter().any(|entry| entry.is_directory && directory.root().join(&entry.name) == directory.spill()) {
         crate::spill::delete_files(ctx, directory).await?;
     }
-    if listed.iter().any(|entry| entry.name == "node") {
+    if has_node {
         return read_node(ctx, directory, level).await;
     }
     if !is_new {

@@ -309,7 +309,8 @@ impl Io {
         let empty = state.finished_segments().filter(|(number, segment)| segment.live_bytes == 0 && Some(*number) != compacted);
         let empty: Vec<u32> = empty.map(|(number, _)| number).take(REQUESTS_MAX.saturating_sub(self.requests.len()).min(8) / 2).collect();
         for number in empty {
-            let Segment { file, file_bytes, .. } = state.segments.remove(&number).expect("it was just listed");
+            let Segment { file, file_bytes, is_loading, .. } = state.segments.remove(&number).expect("it was just listed");
+            assert!(!is_loading, "a segment is deleted while it is loading");
             self.deletions += 1;
             self.submit(kernel, Pending::Close, FileRequest::Close { file: file.id });
             let path = file.path.clone();

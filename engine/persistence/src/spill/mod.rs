@@ -32,7 +32,7 @@ use netio::FileFailure;
 
 /// Deletes the files of an earlier run. Snapshots have their own links. The caller holds the directory's lock.
 pub(crate) async fn delete_files(task: &TaskContext, directory: &DataDir) -> Result<(), FileFailure> {
-    for file in task.list(&directory.spill()).await?.iter().filter(|file| file.name.ends_with(segment::SUFFIX)) {
+    for file in task.list(&directory.spill()).await?.iter().filter(|file| segment::is_file_name(&file.name)) {
         task.unlink(&directory.spill().join(&file.name)).await?;
     }
     Ok(())

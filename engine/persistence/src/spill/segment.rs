@@ -12,11 +12,17 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub(super) const SUFFIX: &str = ".spill";
+const SUFFIX: &str = ".spill";
 
 /// The name of a segment in the spill folder.
 pub(super) fn file_name(core: u16, number: u32) -> String {
     format!("c{core:04}-{number:08}{SUFFIX}")
+}
+
+/// Whether `name` has the form of [`file_name`].
+pub(super) fn is_file_name(name: &str) -> bool {
+    let numbers = name.strip_prefix('c').and_then(|name| name.strip_suffix(SUFFIX)?.split_once('-'));
+    numbers.is_some_and(|(core, number)| core.parse::<u16>().is_ok() && number.parse::<u32>().is_ok())
 }
 
 /// The size on disk of an entry with a value of `len` bytes.

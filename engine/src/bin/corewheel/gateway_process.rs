@@ -24,8 +24,11 @@ use std::time::Duration;
 use telemetry::logging;
 use telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 
-/// How long the startup banner waits for the gateway's addresses.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the startup banner waits for a program that is slow to start. With port 0, only the banner shows the address.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// If a program fails, for example because its port is taken, the banner waits only for the retries up to this backoff.
+const STARTUP_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Initial and maximum restart backoff.
 const BACKOFF: Duration = Duration::from_millis(200);
@@ -195,6 +198,10 @@ fn monitor<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Recei
                 tracing::warn!("{outage}: the {name} {why}; retrying in {} s", backoff.as_secs_f32());
             }
             Err(error) => tracing::warn!(%error, "{outage}: cannot start the {name} process"),
+        }
+        if backoff > STARTUP_BACKOFF_MAX {
+            // The banner goes ahead without this program's addresses.
+            let _ = notify.send(Bound::default());
         }
         if stopped.recv_timeout(backoff) != Err(RecvTimeoutError::Timeout) {
             return;

@@ -28,8 +28,8 @@ use engine::memory::capacity_forecast;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
 use gateway_process::GatewayProcess;
+use netio::Choice;
 use netio::signals::{Signal, Signals};
-use netio::{Backend, Choice, Epoll, Options, Uring};
 use persistence::snapshot::AfterSave;
 use persistence::spill::SpillSpace;
 use reload::Reloader;
@@ -373,12 +373,8 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
         IoChoice::Uring => Choice::Uring,
         IoChoice::Epoll => Choice::Epoll,
     };
-    match netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))? {
-        Backend::Uring => Server::start(settings, |_| Uring::open(Options::default()).map_err(|refused| refused.to_string())),
-        Backend::Epoll { stepped_down } => {
-            Server::start(settings, move |_| Epoll::open(Options::default(), stepped_down.clone()).map_err(|error| error.to_string()))
-        }
-    }
+    let backend = netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))?;
+    Server::start_native(settings, backend)
 }
 
 /// Disables or moves the per-core ports if one is in use, as happens when two servers have adjacent main ports.

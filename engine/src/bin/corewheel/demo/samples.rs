@@ -23,13 +23,18 @@ pub(super) fn load(client: &mut Client) -> Result<(), Error> {
 pub(super) fn load_tables(http_port: u16) {
     let started = Instant::now();
     while crate::sql_process::path().is_file() {
-        let response = post_tables(http_port).unwrap_or_else(|error| error.to_string());
-        match response.split(' ').nth(1) {
-            Some("200") => return,
-            // The SQL process is still starting.
-            Some("409" | "503") if started.elapsed() < TIMEOUT / 4 => std::thread::sleep(BEAT_INTERVAL),
-            _ => return eprintln!("Cannot create the sample tables: {}", response.lines().last().unwrap_or_default()),
+        let response = post_tables(http_port);
+        // The gateway and the SQL process start after the server.
+        let is_starting = match response.as_ref().map(|response| response.split(' ').nth(1)) {
+            Ok(Some("200")) => return,
+            Ok(status) => matches!(status, Some("409" | "503")),
+            Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+        };
+        if !is_starting || started.elapsed() > TIMEOUT {
+            let cause = response.unwrap_or_else(|error| error.to_string());
+            return eprintln!("Cannot create the sample tables: {}", cause.lines().last().unwrap_or_default());
         }
+        std::thread::sleep(BEAT_INTERVAL);
     }
 }
 
