@@ -60,6 +60,17 @@ def case_logged_scripts(ours: Server) -> None:
     assert "command EVAL" in tool("import", aof(ours, "failing.aof", resp.encode(["EVAL", "error('no')", 0])), "--to", url(ours), code=3)
 
 
+def case_other_kinds_of_file(ours: Server) -> None:
+    files = {"empty.rdb": b"", "dump.rdb.gz": b"\x1f\x8b\x08\0", "zeros.aof": bytes(4096), "redis.conf": b"# port\n", "a.txt": b"SET a b"}
+    for name, data in files.items():
+        path = Path(ours.folder.name, name)
+        path.write_bytes(data)
+        assert f"{name} is " in tool("import", path, "--to", url(ours), code=1)
+    path = Path(ours.folder.name, "empty.aof")
+    path.touch()
+    tool("import", path, "--to", url(ours))
+
+
 def case_export_names_omitted_data(ours: Server) -> None:
     def export() -> list[str]:
         report = tool("export", "jsonl", Path(ours.folder.name, "keys.jsonl"), "--force", "--from", url(ours))
@@ -131,6 +142,6 @@ def case_refused_resume(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
-             case_refused_resume, case_missing_database, case_logged_scripts, case_export_names_omitted_data]
+             case_refused_resume, case_missing_database, case_logged_scripts, case_other_kinds_of_file, case_export_names_omitted_data]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))

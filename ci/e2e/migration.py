@@ -15,6 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.cases import run_cases
+from judge.replica_set import reserve_ports
 from judge.server import Server
 
 PROGRAM = os.environ["COREWHEEL"]
@@ -52,7 +53,7 @@ def url(server: Server) -> str:
 def until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 30
     while not condition():
-        assert time.monotonic() < deadline, f"timed out at line {condition.__code__.co_firstlineno}"
+        assert time.monotonic() < deadline, f"timed out waiting for the condition in line {condition.__code__.co_firstlineno}"
         time.sleep(0.02)
 
 
@@ -144,6 +145,42 @@ def case_inbound(ours: Server) -> None:
             run(ours, "REPLICAOF NO ONE; DEL x")
             run(source, f"MIGRATE 127.0.0.1 {ours.port} x 0 9000 COPY")
             same(source, ours)
+
+
+def case_unloadable(ours: Server) -> None:
+    """Every target starts from the export that names it."""
+    module = bytes.fromhex("0061736d01000000 010401600000 03020100 07050101660000 0a040102000b")
+    run(ours, f"FLUSHALL; SET s v; HSET timed a 1; HPEXPIREAT timed {LATER} FIELDS 1 a")
+    with ours.client() as client:
+        assert client.call("FUNCTION", "LOAD", b"#!wasm name=tiny\n" + module) == b"tiny"
+    for name in PEERS:
+        target = peer(name)
+        report = tool("export", "rdb", f"{target.folder.name}/dump.rdb", "--from", url(ours), "--target", name, code=3)
+        assert "name=tiny" in report and ('key "timed"' in report) == (name == "redis-7.0"), report
+        with target:
+            await_info(target, "\nloading:0")
+            assert f"verified: {run(target, 'DBSIZE')} keys" in report
+    path = Path(ours.folder.name, "all.rdb")
+    export = ["export", "rdb", path, "--force", "--from", url(ours)]
+    for flags, result in (([], "written: 2 keys"), (["--target", "corewheel"], "verified: 2 keys")):
+        assert result in tool(*export, *flags) and b"#!wasm" in path.read_bytes()
+    run(ours, "FUNCTION FLUSH; JSON.SET document $ 1")
+    report = tool(*export, "--target", "valkey-9.1")
+    assert "verified" not in report and "JSON module" in report, report
+    run(ours, "FLUSHALL")
+
+
+def case_cluster_source(ours: Server) -> None:
+    with peer("valkey-9.1", "--cluster-enabled", "yes", "--cluster-port", str(reserve_ports())) as source:
+        export = ["export", "jsonl", Path(source.folder.name, "keys.jsonl"), "--force", "--from", url(source)]
+        run(ours, "FLUSHALL")
+        # This node owns no slot yet.
+        for command in (export, ["import", url(source), "--to", url(ours)]):
+            assert "incomplete" in tool(*command, code=3)
+            assert "incomplete" not in tool(*command, "--partial")
+        run(source, "CLUSTER ADDSLOTSRANGE 0 16383")
+        until(lambda: b"cluster_size:1" in run(source, "CLUSTER INFO"))
+        assert "cluster" not in tool(*export)
 
 
 def case_outbound(ours: Server) -> None:
@@ -265,6 +302,6 @@ def case_text(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
-             case_text, case_retention, case_lagging_replica]
+             case_text, case_retention, case_lagging_replica, case_unloadable, case_cluster_source]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

@@ -3,6 +3,9 @@
 //! A backup is slow and CPU-bound, so it runs in a subprocess. At most one backup or verification and one listing run at a time.
 //! Subprocesses are killed with the gateway; an interrupted backup is never listed.
 
+use crate::answer;
+use crate::caller::Caller;
+use crate::pool::{Pool, PoolError};
 use serde::{Deserialize, Serialize};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,8 +38,11 @@ pub struct Source {
 pub(crate) struct Backup {
     /// Backup ID. IDs sort chronologically.
     pub(crate) id: String,
-    /// Identity of the server that was backed up.
+    /// Identity of the server that was backed up. Empty for a cluster backup.
     node: String,
+    /// The groups of a cluster backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    groups: Option<Vec<String>>,
     /// Whether this is a full backup, independent of all others.
     is_full: bool,
     /// Start time, in Unix milliseconds.
@@ -61,7 +67,12 @@ pub(crate) enum BackupError {
     UnderWay,
     /// The subprocess's last error message.
     Failed(String),
+    /// The server's `NOPERM` reply to a cluster backup.
+    Denied(PoolError),
 }
+
+/// The backups that a job reports, and its last error.
+type Report = Result<(Vec<Backup>, Option<String>), BackupError>;
 
 /// Runs backup subprocesses and limits their concurrency.
 pub(crate) struct Backups {
@@ -88,7 +99,7 @@ impl Backups {
     }
 
     /// Lists readable backups, oldest first, with an error message if some are unreadable.
-    pub(crate) async fn list(&self) -> Result<(Vec<Backup>, Option<String>), BackupError> {
+    pub(crate) async fn list(&self) -> Report {
         let source = self.source.as_ref().ok_or(BackupError::NoStore)?;
         let _turn = self.lists.acquire().await;
         run(&["list", "--from", &source.store], LIST_WITHIN).await
@@ -97,38 +108,49 @@ impl Backups {
     /// Creates a backup. Returns `None` if it is still running after [`ANSWER_WITHIN`].
     pub(crate) async fn create(self: &Arc<Self>) -> Result<Option<Backup>, BackupError> {
         let Source { dir, store } = self.source.clone().ok_or(BackupError::NoStore)?;
-        self.begin(vec!["create".to_owned(), "--dir".to_owned(), dir, "--to".to_owned(), store]).await
+        self.begin("create", async move { run(&["create", "--dir", &dir, "--to", &store], WORK_WITHIN).await }).await
+    }
+
+    /// Like [`Self::create`], for all groups of a sharded cluster.
+    pub(crate) async fn create_for_cluster(self: &Arc<Self>, pool: Pool, caller: Caller) -> Result<Option<Backup>, BackupError> {
+        self.source.as_ref().ok_or(BackupError::NoStore)?;
+        let all = self.clone();
+        let job = async move {
+            let id = back_up_cluster(&pool, &caller).await?;
+            let (listed, _) = all.list().await?;
+            let missing = || BackupError::Failed(format!("cluster backup {id} is not in this node's store; all nodes must share one"));
+            let backup = listed.into_iter().find(|backup| backup.id == id).ok_or_else(missing)?;
+            Ok((vec![backup], None))
+        };
+        self.begin("create", job).await
     }
 
     /// Verifies a backup; `id` must come from [`Self::list`]. Returns `None` if it is still running.
     pub(crate) async fn verify(self: &Arc<Self>, id: &str) -> Result<Option<Backup>, BackupError> {
         let Source { store, .. } = self.source.clone().ok_or(BackupError::NoStore)?;
+        let id = id.to_owned();
         // A trial restore would compete with the server for memory.
-        self.begin(vec![
-            "verify".to_owned(),
-            "--checksums-only".to_owned(),
-            "--from".to_owned(),
-            store,
-            "--backup".to_owned(),
-            id.to_owned(),
-        ])
-        .await
+        let job = async move { run(&["verify", "--checksums-only", "--from", &store, "--backup", &id], WORK_WITHIN).await };
+        self.begin("verify", job).await
     }
 
     /// Starts a job that continues even if the client disconnects.
-    async fn begin(self: &Arc<Self>, words: Vec<String>) -> Result<Option<Backup>, BackupError> {
+    async fn begin(
+        self: &Arc<Self>,
+        action: &'static str,
+        job: impl Future<Output = Report> + Send + 'static,
+    ) -> Result<Option<Backup>, BackupError> {
         let place = self.work.clone().try_acquire_owned().map_err(|_| BackupError::UnderWay)?;
         let all = self.clone();
         let work = tokio::spawn(async move {
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let done = run(&words, WORK_WITHIN).await;
+            let done = job.await;
             let failure = match &done {
                 Ok((_, failure)) => failure.clone(),
                 Err(BackupError::Failed(why)) => Some(why.clone()),
                 Err(_) => None,
             };
             if let Some(why) = &failure {
-                tracing::warn!("backup {}: {why}", words[0]);
+                tracing::warn!("backup {action}: {why}");
             }
             *all.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
             drop(place);
@@ -142,8 +164,23 @@ impl Backups {
     }
 }
 
+/// Returns the backup's ID.
+async fn back_up_cluster(pool: &Pool, caller: &Caller) -> Result<String, BackupError> {
+    #[derive(Deserialize)]
+    struct Created {
+        id: String,
+    }
+    let json = match pool.ask_blocking(&caller.renewed(WORK_WITHIN), &["REPLICASET", "BACKUP"]).await.and_then(answer::text) {
+        Ok(json) => json,
+        Err(error) if error.code() == "NOPERM" => return Err(BackupError::Denied(error)),
+        Err(error) => return Err(BackupError::Failed(error.to_string())),
+    };
+    let created: Created = serde_json::from_str(&json).map_err(|error| BackupError::Failed(format!("invalid backup report: {error}")))?;
+    Ok(created.id)
+}
+
 /// Runs `corewheel backup` and returns its results and last error. A failure without results is an error.
-async fn run(words: &[&str], within: Duration) -> Result<(Vec<Backup>, Option<String>), BackupError> {
+async fn run(words: &[&str], within: Duration) -> Report {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("corewheel").arg("backup").args(words).arg("--json").stdin(Stdio::null()).kill_on_drop(true);
     let output = match timeout(within, command.output()).await {
@@ -154,7 +191,7 @@ async fn run(words: &[&str], within: Duration) -> Result<(Vec<Backup>, Option<St
     read(&output.stdout, &output.stderr, output.status.success())
 }
 
-fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Result<(Vec<Backup>, Option<String>), BackupError> {
+fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Report {
     let lines = told.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let backups = lines.map(serde_json::from_slice).collect::<Result<Vec<Backup>, _>>();
     let backups = backups.map_err(|error| BackupError::Failed(format!("invalid output from the backup process: {error}")))?;

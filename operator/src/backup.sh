@@ -21,7 +21,7 @@ for host in "$@" ""; do
 done
 
 if [ "$SHARDED" = true ]; then
-    # The HTTP API has no route for a cluster backup.
+    # Before 0.3.0, the HTTP API backs up only one group.
     corewheel cluster backup --host "$host" --password-file $password "${cli_flags[@]}"
 else
     # This fails for a store that does not exist yet.

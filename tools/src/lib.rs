@@ -15,6 +15,7 @@ pub mod discovery;
 pub mod export;
 pub mod import;
 pub mod integrity;
+mod partial;
 mod progress;
 mod value;
 

@@ -2,6 +2,7 @@
 
 use super::error::{ApiError, Reply};
 use super::input::{Name, Session};
+use crate::answer;
 use crate::backups::{Backup, BackupError, Backups};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -33,6 +34,7 @@ impl From<BackupError> for ApiError {
             }
             BackupError::UnderWay => ApiError::new(StatusCode::CONFLICT, "under_way", "a backup or verification is already in progress"),
             BackupError::Failed(why) => ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
+            BackupError::Denied(error) => error.into(),
         }
     }
 }
@@ -45,7 +47,7 @@ pub(super) async fn list(session: Session, Extension(all): Extension<Arc<Backups
     Ok(Json(Stored { is_under_way: all.is_under_way(), failure: all.failure(), unreadable, backups }))
 }
 
-/// Create a backup of all writes acknowledged so far.
+/// Create a backup of all writes acknowledged so far. In a sharded cluster, it covers all groups.
 #[utoipa::path(
     post, path = "/v1/backups", tag = "operators",
     responses(
@@ -55,7 +57,16 @@ pub(super) async fn list(session: Session, Extension(all): Extension<Arc<Backups
 )]
 pub(super) async fn create(session: Session, Extension(all): Extension<Arc<Backups>>) -> Result<Response, ApiError> {
     session.ask(&["GATEWAY", "BACKUP", "create"]).await?;
-    Ok(done(StatusCode::CREATED, all.create().await?))
+    let backup =
+        if is_sharded(&session).await? { all.create_for_cluster(session.pool, session.caller).await? } else { all.create().await? };
+    Ok(done(StatusCode::CREATED, backup))
+}
+
+/// The pool's cached partition map would not do: it is empty if the server has not answered.
+async fn is_sharded(session: &Session) -> Result<bool, ApiError> {
+    let Some(json) = answer::bytes(session.pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else { return Ok(false) };
+    let status: serde_json::Value = serde_json::from_slice(&json).map_err(|_| ApiError::internal())?;
+    Ok(status["sharding"]["groups"].as_array().is_some_and(|groups| groups.len() > 1))
 }
 
 /// Verify the checksums of a backup.

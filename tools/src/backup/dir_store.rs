@@ -1,6 +1,6 @@
 //! A backup store in a directory. Objects are files, written atomically and durably.
 
-use super::store::{LOCK, Object};
+use super::store::{LOCK, Object, is_in_backup, is_node_folder};
 use crate::ToolError;
 use persistence::data_dir::{create_private, create_private_dir};
 use std::fs::{self, File, TryLockError};
@@ -116,8 +116,33 @@ impl DirStore {
         fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))
     }
 
+    /// Tidies the folders that hold backups.
+    pub(crate) fn tidy_nodes(&self) -> Result<(), ToolError> {
+        for entry in self.list("")? {
+            if let Listed::Folder(name) = entry
+                && is_node_folder(&name)
+            {
+                self.tidy_node(&format!("{name}/"))?;
+            }
+        }
+        sync_folder(&self.root).map_err(ToolError::step(format!("cannot sync {}", self.root.display())))
+    }
+
+    fn tidy_node(&self, node: &str) -> Result<(), ToolError> {
+        let mut has_backups = false;
+        for entry in self.list(node)? {
+            if let Listed::Folder(name) = entry
+                && is_in_backup(&name)
+            {
+                self.tidy(&format!("{name}/"))?;
+                has_backups = true;
+            }
+        }
+        if has_backups { self.sync_or_remove_empty(node) } else { Ok(()) }
+    }
+
     /// Removes incomplete objects and empty directories under `folder`, and makes deletions durable.
-    pub(crate) fn tidy(&self, folder: &str) -> Result<(), ToolError> {
+    fn tidy(&self, folder: &str) -> Result<(), ToolError> {
         for entry in self.list(folder)? {
             match entry {
                 Listed::Folder(name) => self.tidy(&format!("{name}/"))?,
@@ -125,6 +150,10 @@ impl DirStore {
                 Listed::Object(_) => {}
             }
         }
+        self.sync_or_remove_empty(folder)
+    }
+
+    fn sync_or_remove_empty(&self, folder: &str) -> Result<(), ToolError> {
         let path = self.root.join(folder);
         let to_error = || ToolError::step(format!("cannot clean up {}", path.display()));
         if !folder.is_empty() && self.list(folder)?.is_empty() {

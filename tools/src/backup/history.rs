@@ -2,7 +2,7 @@
 
 use super::catalog::{Catalog, FileKind, Kept, catalog_names};
 use super::restore_point::Wanted;
-use super::store::Store;
+use super::store::{Store, is_in_backup};
 use crate::ToolError;
 use base::clock::timestamp;
 use shards::wal::{Generation, StreamId};
@@ -98,10 +98,7 @@ pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTre
 pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, ToolError> {
     let needed: BTreeSet<String> =
         catalogs.iter().flat_map(|catalog| catalog.files.iter().map(|file| catalog.place(file)).chain([catalog.object()])).collect();
-    let is_ours = |name: &str| {
-        let node = name.split('/').next().unwrap_or_default();
-        node.len() == 32 && node.bytes().all(|byte| byte.is_ascii_hexdigit()) && name.ends_with(".zst")
-    };
+    let is_ours = |name: &str| is_in_backup(name) && name.ends_with(".zst");
     let names = store.objects()?.into_iter().map(|object| object.name);
     Ok(names.filter(|name| is_ours(name) && !needed.contains(name)).collect())
 }

@@ -7,33 +7,34 @@ pub(crate) mod collect;
 mod copy;
 pub(crate) mod dir_store;
 pub(crate) mod history;
+mod list;
 pub(crate) mod object;
 mod prune;
 mod replay;
 pub mod restore;
 pub(crate) mod restore_point;
 pub(crate) mod store;
+mod verify;
 pub(crate) mod wal_reader;
 
 use super::progress::Progress;
 use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use base::clock::timestamp;
-use catalog::{Catalog, Kept, catalog_names, linked_segment, node_text};
+use catalog::{Catalog, Kept, linked_segment, node_text};
 use clap::{Args, Subcommand};
 use collect::{Capture, Scope, Source};
 use config::args::{human_bytes, read_given_keys};
-use config::keyring::Keyring;
 use history::{Keep, catalogs, unneeded};
-use object::{checksum, pack, unpack};
+use list::{Summary, list};
+use object::{checksum, pack};
 use persistence::replica_state::StateFile;
 use prune::prune;
-use restore::TrialError;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use store::Store;
+pub(super) use verify::verify;
 
 /// Flags of `corewheel backup`.
 #[derive(Args)]
@@ -126,7 +127,7 @@ enum What {
 pub fn run(options: BackupOptions) -> ExitCode {
     let done = match options.what {
         What::Create { dir, to, full, json } => {
-            create(&dir, &to, full).map(|catalog| if json { print_json(&catalog, None) } else { println!("{}", catalog.id) })
+            create(&dir, &to, full).map(|catalog| if json { Summary::of(&catalog).print_json() } else { println!("{}", catalog.id) })
         }
         What::List { from, json } => list(&from, json),
         What::Verify { from, backup, checksums_only, encryption_key_file, json } => read_given_keys(encryption_key_file.as_deref())
@@ -228,112 +229,6 @@ fn shared_name(path: &str) -> &str {
 pub(super) fn stored_files<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
     let files = known.iter().filter(|catalog| catalog.node == node).flat_map(|catalog| &catalog.files);
     files.map(|file| ((shared_name(&file.name), file.bytes, file.crc32c), file)).collect()
-}
-
-/// Prints a backup as one line of JSON, which the gateway passes on.
-fn print_json(catalog: &Catalog, files_damaged: Option<usize>) {
-    let (bytes, stored_bytes) = catalog.bytes();
-    let mut json = serde_json::json!({
-        "id": catalog.id, "node": catalog.node, "is_full": catalog.full, "created_ms": catalog.created_ms, "until_ms": catalog.clock_ms,
-        "files": catalog.files.len(), "bytes": bytes, "stored_bytes": stored_bytes,
-    });
-    if let Some(count) = files_damaged {
-        json["files_damaged"] = count.into();
-    }
-    println!("{json}");
-}
-
-fn list(from: &str, json: bool) -> Result<(), ToolError> {
-    let store = Store::open(from)?;
-    let names = catalog_names(&store)?;
-    let mut damaged = 0;
-    if !json {
-        println!("{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}node", "backup", "kind", "files", "data", "stored", "until");
-    }
-    for name in &names {
-        match Catalog::read(&store, name) {
-            Ok(catalog) if json => print_json(&catalog, None),
-            Ok(catalog) => {
-                let (bytes, stored) = catalog.bytes();
-                println!(
-                    "{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}{}",
-                    catalog.id,
-                    if catalog.full { "full" } else { "incremental" },
-                    catalog.files.len(),
-                    human_bytes(bytes),
-                    human_bytes(stored),
-                    timestamp::show(catalog.clock_ms),
-                    catalog.node
-                );
-            }
-            Err(error) => {
-                damaged += 1;
-                eprintln!("{error}");
-            }
-        }
-    }
-    if !json {
-        cluster::ids(&store)?.iter().for_each(|id| println!("{id:<20}cluster"));
-    }
-    if damaged > 0 { Err(ToolError::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
-}
-
-/// Verifies checksums, and replays the intact backups if `replay_keys` is given.
-pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyring>, json: bool) -> Result<(), ToolError> {
-    let store = Store::open(from)?;
-    let (mut errors, mut catalogs) = (Vec::new(), Vec::new());
-    for name in catalog_names(&store)?.iter().filter(|name| backup.is_none_or(|id| name.split('/').nth(1) == Some(id))) {
-        match Catalog::read(&store, name) {
-            Ok(catalog) => catalogs.push(catalog),
-            Err(error) => errors.push(error),
-        }
-    }
-    if catalogs.is_empty() && errors.is_empty() {
-        if let Some(group) = cluster::group_names(&store)?.first() {
-            return Err(ToolError::new(format!("verify each group of a cluster, such as --from {}", cluster::group_store(from, group))));
-        }
-        return Err(ToolError::new(format!("no such backup in {from}; see `corewheel backup list`")));
-    }
-    // An object shared by several backups is read once for each distinct set of sizes and checksums that they record.
-    let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
-    for catalog in &catalogs {
-        for file in &catalog.files {
-            objects.insert((catalog.place(file), file.bytes, file.crc32c, file.stored_bytes, file.stored_crc32c), file);
-        }
-    }
-    let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
-    let mut damaged = BTreeSet::new();
-    for ((name, ..), file) in &objects {
-        if let Err(error) = unpack(&store, name, file, &mut io::sink(), Path::new("nowhere"), &mut bar) {
-            damaged.insert(name.clone());
-            errors.push(error);
-        }
-    }
-    drop(bar);
-    for catalog in &catalogs {
-        let lost = catalog.files.iter().filter(|file| damaged.contains(&catalog.place(file))).count();
-        let state = match replay_keys.filter(|_| lost == 0).map(|keys| replay::replay(&store, catalog, &catalogs, keys)) {
-            None if lost > 0 => format!("DAMAGED: {lost} of {} files", catalog.files.len()),
-            None => "checksums ok".to_owned(),
-            Some(Ok(report)) => {
-                report.lines().for_each(|line| eprintln!("{}: {line}", catalog.id));
-                if report.is_lossy() { "restorable, with ambiguous or skipped entries" } else { "ok" }.to_owned()
-            }
-            Some(Err(TrialError::Environment(why))) => {
-                eprintln!("warning: backup {} was not replayed: {why}", catalog.id);
-                "checksums ok".to_owned()
-            }
-            Some(Err(TrialError::Backup(why))) => {
-                errors.push(ToolError::new(format!("backup {}: {why}", catalog.id)));
-                "UNUSABLE: a server would not start from it".to_owned()
-            }
-        };
-        if json { print_json(catalog, Some(lost)) } else { println!("{:<20}{state}", catalog.id) }
-    }
-    for error in &errors {
-        eprintln!("{error}");
-    }
-    if errors.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", errors.len()))) }
 }
 
 pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), ToolError> {

@@ -2,11 +2,23 @@
 
 use super::dir_store::DirStore;
 use crate::ToolError;
+use base::clock::timestamp;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::time::Duration;
 
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(60);
+
+/// Whether a name at the top of a store is a node ID. Other folders may hold the user's files.
+pub(super) fn is_node_folder(name: &str) -> bool {
+    name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Whether `path` is the folder of a backup, `NODE/ID`, or lies below one. A digest or a machine ID looks like a node ID too.
+pub(super) fn is_in_backup(path: &str) -> bool {
+    let mut parts = path.split('/');
+    parts.next().is_some_and(is_node_folder) && parts.next().is_some_and(timestamp::is_name)
+}
 
 /// The lock that any writer to the store must hold.
 pub(crate) const LOCK: &str = "lock";
@@ -167,7 +179,7 @@ impl Store {
     /// For a directory store, makes deletions durable and removes incomplete objects and empty directories.
     pub(crate) fn tidy(&self) -> Result<(), ToolError> {
         match &self.place {
-            Place::Folder(folder) => folder.tidy(""),
+            Place::Folder(folder) => folder.tidy_nodes(),
             #[cfg(feature = "s3")]
             Place::Bucket(_) => Ok(()),
         }

@@ -4,24 +4,26 @@
 
 pub(crate) mod formats;
 mod omitted;
+mod target;
 
 use super::import::probe::scan_page;
 use super::import::report::columns;
 use super::progress::Progress;
-use super::{Outcome, Stop, ToolError, conclude, now_ms};
+use super::{Outcome, Stop, ToolError, conclude, now_ms, partial};
 use crate::value::{Decoded, Value};
 use clap::Args;
 use client::TlsOptions;
 use config::args::human_bytes;
 use formats::{Format, Sink, count_again};
-use shards::rdb::{self, Dialect};
+use shards::rdb;
 use shards::wire::put_request;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use target::{Support, Target};
 use upstream::{Address, Answer, Password, Peer};
 
 /// The environment variable for the source's password, as an alternative to a file.
@@ -54,9 +56,14 @@ pub struct ExportOptions {
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
 
-    /// Server that will load an RDB file, such as redis-8.8 or valkey-9.1 [default: redis-7.4].
-    #[arg(long, value_name = "SERVER-VERSION", value_parser = parse_target)]
-    target: Option<Dialect>,
+    /// Server that will load an RDB file, such as redis-8.8, valkey-9.1 or corewheel. What it cannot load is skipped
+    /// [default: everything, encoded for redis-7.4].
+    #[arg(long, value_name = "SERVER-VERSION", value_parser = Target::parse)]
+    target: Option<Target>,
+
+    /// Accept a server that holds only part of a cluster's keys.
+    #[arg(long)]
+    partial: bool,
 
     /// Add a `dump` column to CSV, which preserves hash field expiry and stream consumer groups.
     #[arg(long)]
@@ -78,36 +85,37 @@ const EXAMPLES: &str = "Examples:
   corewheel export rdb dump.rdb --from 127.0.0.1:6379
   corewheel export jsonl keys.jsonl --from 127.0.0.1:6379
 
-Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but keys of unsupported types were skipped; 4 interrupted by a signal.
+Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but incomplete (see the report); 4 interrupted by a signal.
 The file is only created with code 0 or 3.";
 
+/// How much of a skipped library's first line, which has its name, is shown.
+const LIBRARY_HEADER_BYTES_MAX: usize = 200;
 /// How many skipped keys are named per database.
 const NAMED_MAX: u64 = 20;
-
-fn parse_target(text: &str) -> Result<Dialect, &'static str> {
-    text.split_once('-')
-        .and_then(|(server, version)| Dialect::of(server, version))
-        .ok_or("expected redis-MAJOR.MINOR or valkey-MAJOR.MINOR")
-}
 
 /// Runs `corewheel export`.
 pub fn run(options: ExportOptions) -> ExitCode {
     conclude(|stop| {
         let (address, tls) = Address::parse_with_tls("--from", &options.from, &options.tls)?;
         let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
+        let is_special = fs::metadata(&options.file).is_ok_and(|file| !file.is_file());
+        if is_special || ["-", "/dev/stdout"].map(Path::new).contains(&options.file.as_path()) {
+            let name = options.file.display();
+            return Err(ToolError::usage(format!("cannot export to {name}: name a regular file, which is read back for verification")));
+        }
         if options.file.exists() && !options.force {
             return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
         }
         let mut peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
-        if peer.info("replication").is_ok_and(|info| info.contains("sharding_group1:")) {
-            eprintln!("warning: the source is one group of a sharded cluster; export each group's leader to get all keys");
-        }
+        let is_partial = partial::detect(&mut peer)?;
         let is_corewheel = peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
         let omitted = if is_corewheel { omitted::find(&mut peer, options.format)? } else { Vec::new() };
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
-        let sink = Sink::begin(options.format, options.target.unwrap_or_default(), options.dump_column, output)
+        // Only Corewheel loads the text formats.
+        let target = if options.format == Format::Rdb { options.target.unwrap_or(Target::DEFAULT) } else { Target::Corewheel };
+        let sink = Sink::begin(options.format, target.dialect(), options.dump_column, output)
             .map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
         let caveat = match options.format {
             Format::Rdb if options.target.is_none() => Some(Caveat::Dialect),
@@ -116,6 +124,10 @@ pub fn run(options: ExportOptions) -> ExitCode {
         };
         let mut export = Export {
             caveat,
+            target,
+            is_target_named: options.target.is_some(),
+            conditions: BTreeSet::new(),
+            has_skipped_library: false,
             unsupported: Vec::new(),
             peer,
             sink,
@@ -139,7 +151,7 @@ pub fn run(options: ExportOptions) -> ExitCode {
         if is_corewheel {
             println!("an export holds no users or namespace definitions; `corewheel backup` saves all kinds of data");
         }
-        Ok(outcome)
+        Ok(if is_partial && !options.partial { partial::incomplete(outcome) } else { outcome })
     })
 }
 
@@ -151,9 +163,7 @@ struct Draft {
 
 impl Draft {
     fn of(place: &Path) -> Draft {
-        let mut draft = place.as_os_str().to_owned();
-        draft.push(".tmp");
-        Draft { place: place.to_owned(), draft: draft.into() }
+        Draft { place: place.to_owned(), draft: base::temporary::beside(place) }
     }
 
     fn open(&self) -> Result<File, ToolError> {
@@ -247,8 +257,13 @@ impl Caveat {
 /// An export in progress.
 struct Export {
     caveat: Option<Caveat>,
-    /// Skipped keys that have not been reported yet.
-    unsupported: Vec<Vec<u8>>,
+    target: Target,
+    is_target_named: bool,
+    /// Why the target may be unable to load the file.
+    conditions: BTreeSet<&'static str>,
+    has_skipped_library: bool,
+    /// Skipped keys that have not been reported yet, with the reasons.
+    unsupported: Vec<(Vec<u8>, &'static str)>,
     peer: Peer,
     sink: Sink,
     progress: Progress,
@@ -262,6 +277,19 @@ struct Export {
 }
 
 impl Export {
+    /// Returns the reason to skip an item, if there is one.
+    fn admit(&mut self, support: Support) -> Option<&'static str> {
+        match support {
+            Support::Always => None,
+            Support::Never(reason) if self.is_target_named => Some(reason),
+            // Without `--target`, the file may be meant for Corewheel, so nothing is left out.
+            Support::Never(reason) | Support::Conditional(reason) => {
+                self.conditions.insert(reason);
+                None
+            }
+        }
+    }
+
     /// Writes the server's function libraries, if the format supports them.
     fn libraries(&mut self) -> Result<(), ToolError> {
         let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
@@ -276,6 +304,12 @@ impl Export {
             _ => return Err(self.peer.nonsense().into()),
         };
         for code in rdb::decode_functions(&payload).map_err(|_| self.peer.nonsense())? {
+            if let Some(reason) = self.admit(self.target.library(&code)) {
+                let header: Vec<u8> = code.iter().copied().take(LIBRARY_HEADER_BYTES_MAX).take_while(|byte| *byte != b'\n').collect();
+                eprintln!("skipped library \"{}\": {reason}", header.escape_ascii());
+                self.has_skipped_library = true;
+                continue;
+            }
             self.sink.library(&code).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
         }
         Ok(())
@@ -287,6 +321,7 @@ impl Export {
             self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
             self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;
             self.counts.insert(db, Counts::default());
+            self.conditions.extend(self.target.database_condition(db));
             self.sink.database(db, keys).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
             let mut cursor = b"0".to_vec();
             loop {
@@ -326,9 +361,9 @@ impl Export {
             rest = &rest[group.len()..];
             let others = self.group(db, &group, Reading::Get)?;
             self.group(db, &others, Reading::Dump)?;
-            for key in self.unsupported.drain(..) {
+            for (key, reason) in self.unsupported.drain(..) {
                 let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? { kind } else { "value".into() };
-                eprintln!("skipped {kind}, key \"{}\" in database {db}: unsupported type or encoding", key.escape_ascii());
+                eprintln!("skipped {kind}, key \"{}\" in database {db}: {reason}", key.escape_ascii());
             }
         }
         Ok(())
@@ -362,8 +397,7 @@ impl Export {
     }
 
     fn key(&mut self, db: u32, key: &[u8], expiry: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
-        let counts = self.counts.entry(db).or_default();
-        counts.found += 1;
+        self.counts.entry(db).or_default().found += 1;
         let expires_at_ms = match expiry {
             Answer::Integer(-1) => None,
             Answer::Integer(-2) => Some(0),
@@ -374,39 +408,45 @@ impl Export {
         match value {
             Answer::Bulk(value) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) => {
                 self.bytes += (key.len() + value.len()) as u64;
-                // The payload of an unsupported type fails to decode, and the key is skipped.
-                let written = match reading {
-                    Reading::Get => Some(self.sink.value(db, key, &Value::String(&value), expires_at_ms)),
-                    Reading::Dump => Decoded::of(&value).map(|decoded| {
-                        if let Value::Collection(collection) = decoded.value()
-                            && let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(&collection))
-                        {
-                            eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
-                            self.caveat = None;
-                        }
-                        self.sink.value(db, key, &decoded.value(), expires_at_ms)
-                    }),
-                };
-                match written {
-                    Some(written) => {
-                        written.map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
-                        counts.written += 1;
-                    }
-                    None => {
-                        counts.skipped += 1;
-                        if counts.skipped <= NAMED_MAX {
-                            self.unsupported.push(key.to_vec());
-                        }
-                    }
+                match reading {
+                    Reading::Get => self.write(db, key, &Value::String(&value), expires_at_ms)?,
+                    Reading::Dump => match Decoded::of(&value) {
+                        Some(decoded) => self.write(db, key, &decoded.value(), expires_at_ms)?,
+                        None => self.skip(db, key, "unsupported type or encoding"),
+                    },
                 }
             }
-            Answer::Bulk(_) | Answer::Null => counts.gone += 1,
+            Answer::Bulk(_) | Answer::Null => self.counts.entry(db).or_default().gone += 1,
             Answer::Error(text) => return Err(self.peer.refused(&text).into()),
             _ => return Err(self.peer.nonsense().into()),
         }
         let items = self.counts.values().map(|counts| counts.found).sum();
         self.progress.set(self.bytes, items);
         Ok(())
+    }
+
+    fn write(&mut self, db: u32, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>) -> Result<(), ToolError> {
+        if let Some(reason) = self.admit(self.target.value(value)) {
+            self.skip(db, key, reason);
+            return Ok(());
+        }
+        if let Value::Collection(collection) = value
+            && let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(collection))
+        {
+            eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
+            self.caveat = None;
+        }
+        self.sink.value(db, key, value, expires_at_ms).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+        self.counts.entry(db).or_default().written += 1;
+        Ok(())
+    }
+
+    fn skip(&mut self, db: u32, key: &[u8], reason: &'static str) {
+        let counts = self.counts.entry(db).or_default();
+        counts.skipped += 1;
+        if counts.skipped <= NAMED_MAX {
+            self.unsupported.push((key.to_vec(), reason));
+        }
     }
 
     /// Finishes and syncs the file, verifies it by reading it back, and renames it into place.
@@ -428,7 +468,13 @@ impl Export {
             [u64::from(*db), counts.found, counts.written, counts.gone, counts.skipped].map(|count| count.to_string())
         }));
         print!("{}", columns(&rows, 5));
-        println!("verified: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), human_bytes(bytes));
-        Ok(if self.counts.values().any(|counts| counts.skipped > 0) { Outcome::Skipped } else { Outcome::Whole })
+        let state = if self.conditions.is_empty() { "verified" } else { "written" };
+        println!("{state}: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), human_bytes(bytes));
+        let hint = if self.is_target_named { "" } else { "; see --target" };
+        for condition in &self.conditions {
+            eprintln!("warning: Redis or Valkey may refuse the whole file: {condition}{hint}");
+        }
+        let has_skipped = self.has_skipped_library || self.counts.values().any(|counts| counts.skipped > 0);
+        Ok(if has_skipped { Outcome::Skipped } else { Outcome::Whole })
     }
 }

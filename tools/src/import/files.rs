@@ -1,6 +1,7 @@
 //! Resolves a source path to its files: a single file, or a multi-part AOF directory or manifest.
 
 use crate::ToolError;
+use persistence::data_dir::DataDir;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
@@ -63,6 +64,9 @@ impl Parts {
         found.retain(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")));
         match found.len() {
             1 => Ok(found.remove(0)),
+            0 if DataDir::new(folder).node().is_file() => {
+                Err(ToolError::new(format!("{} is a Corewheel data directory; copy it with `backup` and `restore`", folder.display())))
+            }
             count => Err(ToolError::new(format!("{} contains {count} *.manifest files; name the file to import", folder.display()))),
         }
     }
@@ -119,6 +123,24 @@ fn tail(path: &Path) -> Option<[u8; 9]> {
 pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {
     let file = File::open(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
     Ok(BufReader::with_capacity(FILE_BUFFER_BYTES, file))
+}
+
+/// Whether `head` is the start of an RDB file or an AOF.
+pub(super) fn is_redis_data(head: &[u8]) -> bool {
+    head.starts_with(b"REDIS0") || head.starts_with(b"VALKEY0") || head.starts_with(b"#TS:") || matches!(head, [b'*', b'0'..=b'9', ..])
+}
+
+/// Refuses other kinds of file, which would pass for an AOF that is empty or ends in its first command.
+pub(super) fn require_redis_data(path: &Path, head: &[u8]) -> Result<(), ToolError> {
+    let has_aof_name = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("aof"));
+    let problem = match head {
+        _ if is_redis_data(head) => return Ok(()),
+        // A server without writes has an empty AOF, and an annotation may come first.
+        [] | [b'#', ..] if has_aof_name => return Ok(()),
+        [] => "is empty",
+        _ => "is not an RDB, AOF, CSV or JSON Lines file; if it is compressed, decompress it first",
+    };
+    Err(ToolError::new(format!("{} {problem}", path.display())))
 }
 
 pub(super) fn starts_with_rdb(input: &mut impl BufRead) -> Result<bool, ToolError> {

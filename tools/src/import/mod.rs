@@ -67,6 +67,10 @@ pub struct ImportOptions {
     #[arg(long)]
     pub(super) follow: bool,
 
+    /// Accept a live source that holds only part of a cluster's keys.
+    #[arg(long)]
+    partial: bool,
+
     /// The namespace that receives the keys of an etcd source [default: 0].
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -141,9 +145,13 @@ pub fn run(options: ImportOptions) -> ExitCode {
         let position = begin(&file, &options, &parts)?;
         let mut import = Import::connect(&options, stop, file, position, Some(parts.bytes))?;
         let first = &parts.files[0];
-        let whole = match text::detect(first, files::open(first)?.fill_buf().map_err(ToolError::step("cannot read the source"))?) {
+        let head = files::open(first)?.fill_buf().map_err(ToolError::step("cannot read the source"))?.to_vec();
+        let whole = match text::detect(first, &head) {
             Some(format) => import.text_file(format, first, !options.no_verify)?,
-            None => import.replay_files(&parts)? && (options.no_verify || import.verify_files(&parts)?),
+            None => {
+                files::require_redis_data(first, &head)?;
+                import.replay_files(&parts)? && (options.no_verify || import.verify_files(&parts)?)
+            }
         };
         import.conclude(whole, !options.no_verify)
     })

@@ -186,9 +186,14 @@ impl Pipeline {
 
     /// Handles an error reply. Some errors skip one request; others would affect all later ones, and end the import.
     fn handle_error(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), ToolError> {
-        const FATAL: [&str; 10] =
-            ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY", "LOADING", "MOVED", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS"];
+        const FATAL: [&str; 9] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY", "LOADING", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS"];
         let code = text.split(' ').next().unwrap_or_default();
+        if matches!(code, "MOVED" | "ASK") {
+            return Err(ToolError::new(format!(
+                "the import is incomplete: the target is part of a sharded cluster, and another server owns some keys ({text}); \
+                 import into a single group, and add the others afterwards"
+            )));
+        }
         if FATAL.contains(&code) {
             return Err(self.peer.refused(text).into());
         }

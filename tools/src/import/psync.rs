@@ -48,7 +48,8 @@ pub(crate) fn run(
     };
     let continues = resumed.is_some();
     let position = resumed.unwrap_or_else(|| Position::start(place.clone()));
-    let control = Peer::open("source", address, password, tls)?;
+    let mut control = Peer::open("source", address, password, tls)?;
+    let is_partial = crate::partial::detect(&mut control)?;
     let master = Peer::open("source", address, password, tls)?;
     let mut import = Import::connect(options, stop, file, position, None)?;
     if import.occupied && !continues && !import.replace {
@@ -74,7 +75,8 @@ pub(crate) fn run(
         }
         .run(options)
     });
-    outcome.inspect_err(|_| import.abort_replay())
+    let outcome = outcome.inspect_err(|_| import.abort_replay())?;
+    Ok(if is_partial && !options.partial { crate::partial::incomplete(outcome) } else { outcome })
 }
 
 fn stopped(import: &Import) -> Outcome {

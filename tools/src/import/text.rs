@@ -28,7 +28,7 @@ type Cells = [Option<String>; 7];
 pub(super) fn detect(path: &Path, head: &[u8]) -> Option<Format> {
     let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
     let head = head.strip_prefix(BOM).unwrap_or(head);
-    if head.starts_with(b"REDIS0") || head.starts_with(b"VALKEY0") || head.starts_with(b"#TS:") || matches!(head, [b'*', b'0'..=b'9', ..]) {
+    if super::files::is_redis_data(head) {
         None
     } else if head.trim_ascii_start().starts_with(b"{") {
         Some(Format::Jsonl)

@@ -7,6 +7,8 @@ import { button, errorMessage } from "./widgets.js";
 /** @import { Child } from "./dom.js" */
 
 const FOCUSABLE = "a, button, summary, [tabindex]";
+// A press can end without a click, for example in a context menu.
+const PRESS_MS_MAX = 5000;
 
 /** @type {WeakMap<Element, {update: (isNew?: boolean) => Promise<void>, follows: string[]}>} */
 const registry = new WeakMap();
@@ -22,6 +24,11 @@ const mounted = () => [...document.querySelectorAll(".panel")].flatMap((element)
 export function panel(load, render, { everyMs, follows = [] } = {}) {
   const element = h("div", { class: "panel", tabindex: -1 });
   let [generation, timer, rendered] = [0, 0, ""];
+  // The browser drops a click if its control is replaced between press and release.
+  let pendingClick = Promise.resolve();
+  element.addEventListener("pointerdown", ({ target }) => {
+    if (target instanceof Element && target.closest("a, button, summary")) pendingClick = afterNextClick();
+  });
 
   async function update(isNew = false) {
     const current = ++generation;
@@ -32,6 +39,7 @@ export function panel(load, render, { everyMs, follows = [] } = {}) {
     }
     try {
       const data = await load();
+      await pendingClick;
       if (current !== generation) return;
       const json = JSON.stringify([data]);
       if (json !== rendered) replace(element, render(data));
@@ -67,6 +75,14 @@ export function panel(load, render, { everyMs, follows = [] } = {}) {
   registry.set(element, { update, follows });
   update(true);
   return element;
+}
+
+/** Resolves once the click's handlers have run. @returns {Promise<void>} */
+function afterNextClick() {
+  return new Promise((resolve) => {
+    addEventListener("click", () => setTimeout(resolve), { capture: true, once: true });
+    setTimeout(resolve, PRESS_MS_MAX);
+  });
 }
 
 /** Replaces an element's content, and keeps its focus and scroll positions. @param {HTMLElement} element @param {Child} content */

@@ -8,7 +8,7 @@ use crate::integrity::inventory::Inventory;
 use config::args::{ServerOptions, Switch};
 use config::keyring::Keyring;
 use engine::runtime::server::{Server, ServerError};
-use netio::{Epoll, Options};
+use netio::Backend;
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, segment_of};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -30,8 +30,7 @@ fn start_with(root: &Path, more: ServerOptions) -> Server {
         ..more
     };
     let Ok(config) = options.into_config() else { panic!("the flags are valid") };
-    Server::start(config.settings, |_| Epoll::open(Options::default(), None).map_err(|error| error.to_string()))
-        .unwrap_or_else(|failure| panic!("{failure}"))
+    Server::start_native(config.settings, Backend::Epoll { stepped_down: None }).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 /// A client that sends inline commands and reads one-line replies.

@@ -8,7 +8,7 @@ import { panel, refresh } from "../../lib/panel.js";
 import { guard } from "../../lib/permissions.js";
 import { badge, button, card, code, empty, errorMessage, table } from "../../lib/widgets.js";
 
-/** @typedef {{id: string, is_full: boolean, until_ms: number, bytes: number, stored_bytes: number}} Backup */
+/** @typedef {{id: string, groups?: string[], is_full: boolean, until_ms: number, bytes: number, stored_bytes: number}} Backup */
 
 export function backups() {
   return panel(load, (store) =>
@@ -51,7 +51,7 @@ function list({ backups, is_under_way, failure, unreadable, listError }) {
         backups.toSorted((a, b) => b.until_ms - a.until_ms),
         {
           ID: ({ id }) => code(id),
-          Kind: ({ is_full }) => badge(is_full ? "full" : "incremental"),
+          Kind: kind,
           "Contains writes until": ({ until_ms }) => dateTime(until_ms),
           "#Size": (backup) => bytes(backup.bytes),
           "#Stored": (backup) => bytes(backup.stored_bytes),
@@ -71,6 +71,12 @@ function list({ backups, is_under_way, failure, unreadable, listError }) {
     button("Refresh", refresh, "small"),
     guard(button("Back up now", create, "small primary"), "BGSAVE"),
   );
+}
+
+/** @param {Backup} backup */
+function kind({ groups, is_full }) {
+  if (groups) return badge(`cluster of ${plural(groups.length, "group")}`);
+  return badge(is_full ? "full" : "incremental");
 }
 
 function create() {

@@ -1,0 +1,90 @@
+//! The server that will load an RDB export. One item that it cannot read stops it from loading the whole file.
+
+use crate::value::Value;
+use shards::Kind;
+use shards::rdb::Dialect;
+
+/// Redis and Valkey have this many databases unless `databases` is set.
+const DATABASES_DEFAULT: u32 = 16;
+
+/// The major and the minor number.
+type Version = (u32, u32);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Corewheel,
+    Redis(Version),
+    Valkey(Version),
+}
+
+/// Whether a target can load an item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Support {
+    Always,
+    /// It depends on the target's configuration, as described.
+    Conditional(&'static str),
+    /// With the reason.
+    Never(&'static str),
+}
+
+impl Target {
+    pub(super) const DEFAULT: Target = Target::Redis((7, 4));
+
+    pub(super) fn parse(text: &str) -> Result<Target, &'static str> {
+        if text == "corewheel" {
+            return Ok(Target::Corewheel);
+        }
+        let (server, version) = text.split_once('-').unwrap_or_default();
+        let mut numbers = version.split('.').map_while(|number| number.parse().ok());
+        match (server, numbers.next().zip(numbers.next())) {
+            ("redis", Some(version)) if version < (5, 0) => Err("Redis before 5.0 cannot load an export"),
+            ("redis", Some(version)) => Ok(Target::Redis(version)),
+            ("valkey", Some(version)) => Ok(Target::Valkey(version)),
+            _ => Err("expected redis-MAJOR.MINOR, valkey-MAJOR.MINOR or corewheel"),
+        }
+    }
+
+    pub(super) fn dialect(self) -> Dialect {
+        let (server, (major, minor)) = match self {
+            Target::Corewheel => return Dialect::default(),
+            Target::Redis(version) => ("redis", version),
+            Target::Valkey(version) => ("valkey", version),
+        };
+        Dialect::of(server, &format!("{major}.{minor}")).expect("both servers have a dialect at every version")
+    }
+
+    pub(super) fn database_condition(self, db: u32) -> Option<&'static str> {
+        let needs_setting = db >= DATABASES_DEFAULT && self != Target::Corewheel;
+        needs_setting.then_some("databases from 16 on need a higher `databases` setting")
+    }
+
+    pub(super) fn library(self, code: &[u8]) -> Support {
+        let is_lua = code.get(..5).is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!lua"));
+        match self {
+            Target::Corewheel => Support::Always,
+            _ if !is_lua => Support::Never("WebAssembly libraries need Corewheel"),
+            Target::Redis(version) if version < (7, 0) => Support::Never("functions need Redis 7.0"),
+            // The script may define that name itself.
+            Target::Redis(_) if String::from_utf8_lossy(code).contains("server.register_function") => {
+                Support::Conditional("Redis does not define the Lua object `server`, which a library uses")
+            }
+            _ => Support::Always,
+        }
+    }
+
+    pub(super) fn value(self, value: &Value<'_>) -> Support {
+        let (has_streams, has_field_ttls) = match self {
+            Target::Corewheel => return Support::Always,
+            Target::Redis(version) => (version >= (7, 0), version >= (7, 4)),
+            Target::Valkey(version) => (true, version >= (9, 0)),
+        };
+        match value {
+            Value::Json(_) => Support::Conditional("JSON documents need a JSON module"),
+            Value::Collection(stream) if stream.kind() == Kind::Stream && !has_streams => Support::Never("streams need Redis 7.0"),
+            Value::Collection(hash) if hash.kind() == Kind::Hash && hash.has_metadata() && !has_field_ttls => {
+                Support::Never("hash field TTLs need Redis 7.4 or Valkey 9")
+            }
+            _ => Support::Always,
+        }
+    }
+}
