@@ -21,6 +21,8 @@ COREWHEEL = os.environ["COREWHEEL"]
 # Removed, so that `corewheel connect` looks beside itself.
 CONNECT = os.environ.pop("COREWHEEL_CONNECT")
 CPUS = sorted(os.sched_getaffinity(0))
+# Only for tests that wait for a lock or a slot to time out. PostgreSQL disconnects a mirror that is busy for twice its lock's TTL.
+SHORT_LOCK_TTL_S = 5
 # A body of more than 2 KB is a TOAST value.
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, n int, body text); ALTER TABLE t ALTER body SET STORAGE EXTERNAL"
 
@@ -49,10 +51,11 @@ class Source(Postgres):
         self._cleanup.callback(process.send_signal, signal.SIGQUIT)
         self.wait_ready().close()
 
-    def wait_confirmed(self) -> None:
+    def wait_confirmed(self, timeout_s: float = TIMEOUT_S) -> None:
         """Waits until every slot has passed the current end of the WAL."""
         [(end,)] = self.sql("SELECT pg_current_wal_lsn()")
-        wait_for("confirmation", lambda: self.sql("SELECT bool_and(confirmed_flush_lsn >= %s) FROM pg_replication_slots", end)[0][0])
+        query = "SELECT bool_and(confirmed_flush_lsn >= %s) FROM pg_replication_slots"
+        wait_for("confirmation", lambda: self.sql(query, end)[0][0], timeout_s)
 
     def wait_slots_free(self) -> None:
         wait_for("inactive slots", lambda: not self.sql("SELECT 1 FROM pg_replication_slots WHERE active"))
@@ -101,7 +104,10 @@ class Connector:
     READY: str
 
     def __init__(self, arguments: list[str], **flags: object) -> None:
-        self.command = [CONNECT, *arguments, *(f"--{name.replace('_', '-')}={value}" for name, value in flags.items())]
+        self.command = [CONNECT, *arguments]
+        for name, value in flags.items():
+            flag = f"--{name.replace('_', '-')}"
+            self.command.append(flag if value is True else f"{flag}={value}")
         self._log = tempfile.NamedTemporaryFile()
 
     def __enter__(self) -> Self:
@@ -141,7 +147,7 @@ class Mirror(Connector):
     READY = "streaming from"
 
     def __init__(self, source: Source | str, to: Server | Node | str, *tables: str, **flags: object) -> None:
-        flags = {"name": "m", "to": to if isinstance(to, str) else f"127.0.0.1:{to.port}", "lock_ttl": 2, "checkpoint_ms": 200} | flags
+        flags = {"name": "m", "to": to if isinstance(to, str) else f"127.0.0.1:{to.port}", "checkpoint_ms": 200} | flags
         url = source if isinstance(source, str) else source.dsn()
         super().__init__(["mirror", url, *(f"--table={table}" for table in tables or ["t"])], **flags)
 

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 from connect._harness import COREWHEEL, Mirror, Source, corewheel, crash, run
-from judge.replica_set import Node, ReplicaSet
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 from judge.sharded import ShardedCluster
 
 SEED = int(os.environ.get("SEED", 1))
@@ -87,7 +87,7 @@ def while_copying_with_weak_durability(source: Source) -> None:
 
 def replica_set(source: Source) -> None:
     source.fill(ROWS // 2, 3200)
-    with ReplicaSet(COREWHEEL) as nodes, Mirror(source, nodes.followers()[0]) as mirror:
+    with ReplicaSet(COREWHEEL) as nodes, Mirror(source, nodes.followers()[0], lock_ttl=2) as mirror:
         mirror.wait_log()
         inject(source, mirror, lambda: crash(nodes.leader()))
         mirror.wait_equal(source, nodes.leader())
@@ -104,7 +104,7 @@ def moving_partitions(source: Source) -> None:
         return [group.leader() for group in cluster.groups.values()]
 
     source.fill(ROWS // 2, 3200)
-    with ShardedCluster(COREWHEEL, nodes=1) as cluster, Mirror(source, cluster.live()[0]) as mirror:
+    with ShardedCluster(COREWHEEL, nodes=1) as cluster, Mirror(source, cluster.live()[0], lock_ttl=2) as mirror:
         mirror.wait_log()
         cluster.add_group("g1", nodes=3)
         with load(source):
@@ -124,4 +124,5 @@ def moving_partitions(source: Source) -> None:
 
 
 print(f"SEED={SEED}")
+use_default_elections()
 run([while_streaming, while_copying_with_weak_durability, replica_set, moving_partitions])

@@ -2,7 +2,7 @@
 
 import signal
 
-from connect._harness import Mirror, Source, call, corewheel, run
+from connect._harness import SHORT_LOCK_TTL_S, Mirror, Source, call, corewheel, run
 from judge.replica_set import wait_for
 
 
@@ -40,7 +40,7 @@ def lost_slot(source: Source) -> None:
 
 def lost_data(source: Source) -> None:
     source.fill(100, 8000)
-    with corewheel("--durability", "none") as server, Mirror(source, server) as mirror:
+    with corewheel("--durability", "none") as server, Mirror(source, server, lock_ttl=SHORT_LOCK_TTL_S) as mirror:
         mirror.wait_log()
         server.kill()
         server.start()
@@ -65,7 +65,7 @@ def lost_data(source: Source) -> None:
 def full_memory_delays_confirmation(source: Source) -> None:
     for *limit, low in [("CONFIG", "SET", "maxmemory", "32mb"), ("NAMESPACE", "CONFIG", "0", "max-memory", "1mb")]:
         source.sql("TRUNCATE t")
-        with corewheel() as server, Mirror(source, server) as mirror:
+        with corewheel() as server, Mirror(source, server, lock_ttl=SHORT_LOCK_TTL_S) as mirror:
             mirror.wait_log()
             call(server, *limit, low)
             source.fill(5000, 8000)
@@ -124,7 +124,7 @@ def deposed_connector_cannot_write(source: Source) -> None:
 
 def standby_replaces_a_frozen_connector(source: Source) -> None:
     source.fill(100)
-    with corewheel() as server, Mirror(source, server) as first:
+    with corewheel() as server, Mirror(source, server, lock_ttl=SHORT_LOCK_TTL_S) as first:
         first.wait_log()
         with Mirror(source, server, lock_ttl=3600) as second:
             first.process.send_signal(signal.SIGSTOP)

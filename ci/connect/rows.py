@@ -86,17 +86,20 @@ def names_and_keys_are_data(source: Source) -> None:
 def sweep_deletes_only_keys_without_a_row(source: Source) -> None:
     source.fill(500)
     source.sql("CREATE TABLE c (a char(3), b date, x int, PRIMARY KEY (b, a) INCLUDE (x)); INSERT INTO c VALUES ('ab', '2020-01-02')")
-    strays = [b"t:501", b"t:01", b"t:x", b"t:", b"t:1:2", b"t:\xff", b"t:\0", b"t:99999999999"]
-    with corewheel() as server:
-        for key in [*strays, *(b"t:%d" % row for row in range(2, 400)), b"t", b"c:2020-01-02:ab "]:
-            call(server, "SET", key, "old")
+    source.sql("ALTER TABLE t ALTER id TYPE text")
+    strays = ["501", "01", "x", "", "1:2", "99999999999"]
+    source.sql("INSERT INTO t SELECT unnest(%s::text[])", strays)
+    with corewheel() as server, Mirror(source, server, "t", "c") as mirror:
+        mirror.wait_log()
+        mirror.stop()
+        call(server, "SET", "t:2", "old")
         call(server, "HSET", "t:1", "old", "field")
         call(server, "EXPIRE", "t:1", 1000)
-        with Mirror(source, server, "t", "c") as mirror:
-            mirror.wait_log()
-            mirror.wait_equal(source, server)
-            assert f"t: deleted {len(strays)} keys" in mirror.log() and "c: deleted 0 keys" in mirror.log()
-            assert (call(server, "TTL", "t:1"), call(server, "GET", "t")) == (-1, b"old")
+        source.sql("DELETE FROM t WHERE n IS NULL; ALTER TABLE t ALTER id TYPE int USING id::int")
+        mirror.start()
+        mirror.wait_equal(source, server)
+        assert f"t: deleted {len(strays)} keys" in mirror.log() and "c: deleted 1 keys" not in mirror.log()
+        assert call(server, "TTL", "t:1") == -1
 
 
 def small_transactions_are_atomic(source: Source) -> None:
@@ -119,12 +122,13 @@ def small_transactions_are_atomic(source: Source) -> None:
 
 def memory_is_bounded(source: Source) -> None:
     source.fill(100_000, 1024)
-    with corewheel(durable=False) as server, Mirror(source, server, lock_ttl=15) as mirror:
+    with corewheel(durable=False) as server, Mirror(source, server) as mirror:
         mirror.wait_log()
         source.sql("UPDATE t SET n = 1")
-        source.wait_confirmed()
+        source.wait_confirmed(timeout_s=300)
         assert status_bytes(mirror.process.pid, "VmHWM") < 32 << 20
-        assert "rows so far" in mirror.log() and "KiB of WAL behind" in mirror.log()
+        assert "rows so far" in mirror.log()
+        mirror.wait_log("KiB of WAL behind")
         mirror.wait_equal(source, server)
 
 

@@ -1,6 +1,7 @@
 """A mirror survives a schema change, or stops with the cause."""
 
 from connect._harness import TABLE, Mirror, Source, corewheel, run
+from judge.replica_set import wait_for
 
 
 def changes_lead_to_a_new_copy(source: Source) -> None:
@@ -14,6 +15,9 @@ def changes_lead_to_a_new_copy(source: Source) -> None:
             "ALTER TABLE t DROP other",
             "CREATE TYPE mood AS ENUM ('a'); ALTER TABLE t ADD m mood DEFAULT 'a'",
             "ALTER TYPE mood RENAME VALUE 'a' TO 'b'",
+            "CREATE TYPE pair AS (m mood); ALTER TABLE t DROP m, ADD p pair DEFAULT '(b)'",
+            "ALTER TYPE pair ADD ATTRIBUTE n int",
+            "ALTER TYPE mood RENAME VALUE 'b' TO 'c'",
             "ALTER PUBLICATION corewheel_m DROP TABLE t; DELETE FROM t WHERE id = 2; ALTER PUBLICATION corewheel_m ADD TABLE t",
             "DROP PUBLICATION corewheel_m; DELETE FROM t WHERE id = 3",
             "TRUNCATE t; INSERT INTO t VALUES (5, 5), (1000, 5)",
@@ -79,4 +83,51 @@ def unsuitable_tables_are_refused(source: Source) -> None:
             Mirror(other, server).refuses("wal_level")
 
 
-run([changes_lead_to_a_new_copy, harmless_changes_need_no_copy, partitioned_tables, unsuitable_tables_are_refused])
+def a_lost_replica_identity_does_not_block_writes(source: Source) -> None:
+    partition = "CREATE TABLE part PARTITION OF u DEFAULT"
+    with corewheel() as server:
+        for statement, cause in [
+            (f"{partition}; ALTER TABLE part REPLICA IDENTITY NOTHING", "replica identity"),
+            (f"{partition}; ALTER TABLE u DROP CONSTRAINT u_pkey", "no primary key"),
+        ]:
+            source.sql("CREATE TABLE u (id int PRIMARY KEY) PARTITION BY RANGE (id)")
+            with Mirror(source, server, "u") as mirror:
+                mirror.wait_log()
+                source.sql(statement)
+                mirror.wait_failure(cause)
+            source.sql("UPDATE u SET id = 1; DELETE FROM u; DROP TABLE u")
+        source.sql("CREATE USER app REPLICATION; CREATE PUBLICATION corewheel_m FOR TABLE t; ALTER TABLE t REPLICA IDENTITY NOTHING")
+        Mirror(source.dsn().replace("postgres@", "app@"), server).refuses("refuses updates of t until you run DROP PUBLICATION")
+
+
+def settings_that_can_stall_the_source(source: Source) -> None:
+    def set_standbys(names: str) -> None:
+        source.sql(f"ALTER SYSTEM SET synchronous_standby_names = '{names}'")
+        source.sql("SELECT pg_reload_conf()")
+        wait_for("the setting", lambda: source.sql("SHOW synchronous_standby_names") == [(names,)])
+
+    source.sql("ALTER ROLE postgres SET synchronous_commit = local")
+    with corewheel() as server:
+        for names in ("*", 'ANY 1 (a,"Corewheel-Connect")'):
+            set_standbys(names)
+            Mirror(source, server).refuses("synchronous_standby_names")
+        set_standbys("corewheel")
+        with Mirror(source, server) as mirror:
+            mirror.wait_log()
+            assert "warning: max_slot_wal_keep_size" in mirror.log()
+            mirror.stop()
+            set_standbys("*")
+            mirror.start()
+            mirror.wait_log("warning: synchronous_standby_names")
+
+
+run(
+    [
+        changes_lead_to_a_new_copy,
+        harmless_changes_need_no_copy,
+        partitioned_tables,
+        unsuitable_tables_are_refused,
+        a_lost_replica_identity_does_not_block_writes,
+        settings_that_can_stall_the_source,
+    ]
+)

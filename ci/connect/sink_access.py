@@ -25,7 +25,7 @@ def sharing_and_dropping(database: Database) -> None:
         assert len(sinks(server)) == 2
         assert "has no sink" in connect("sink", database, server, "--drop", "--prefix=k:", status=1)
         call(server, "FLUSHALL")
-        connect("sink", database, server, "--once", "--prefix={%}'_")
+        connect("sink", database, server, "--once", "--prefix={%}'_", "--delete-on-flush")
         assert rows(database).keys() == {b"k:1"}
 
 
@@ -68,10 +68,11 @@ def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
         pipeline(server, [["SET", "user:1", "another tenant's"], ["SELECT", "shop"], ["MSET", "user:2", "own", "secret", 1]])
         assert "NOPERM" in tenant("sink", "--once --prefix user:", 1)
         assert "NOPERM" in tenant("sink", "--once -n shop --prefix user", 1)
-        tenant("sink", "--once -n shop --prefix user:")
+        assert "warning" not in tenant("sink", "--once -n shop --prefix user:")
+        call(server, "ACL", "SETUSER", "sink", "-info", "-namespace|info")
         source.sql("REVOKE CREATE ON SCHEMA public FROM app")
         call(server, "FLUSHDB")
-        tenant("sink", "--once -n shop --prefix user:")
+        assert "cannot read the eviction policy" in tenant("sink", "--once -n shop --prefix user: --delete-on-flush")
         assert rows(source) == {b"user:2": ("string", b"own", None)}
         tenant("sink", "--drop -n shop --prefix user:")
         pipeline(server, [["SELECT", "shop"], ["FLUSHDB"]])

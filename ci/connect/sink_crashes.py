@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from connect._harness import COREWHEEL, Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, keys, pipeline, rows, sinks
 from judge import resp
-from judge.replica_set import Node, Refused, ReplicaSet, wait_for
+from judge.replica_set import Node, Refused, ReplicaSet, use_default_elections, wait_for
 from judge.server import Server
 from judge.sharded import ShardedCluster
 
@@ -119,7 +119,11 @@ def moving_partitions(source: Source) -> None:
     def leaders() -> list[Node]:
         return [group.leader() for group in cluster.groups.values()]
 
-    with ShardedCluster(COREWHEEL, nodes=1) as cluster, Sink(source, leaders()[0]) as first, Sink(Sqlite(), leaders()[0]) as second:
+    with (
+        ShardedCluster(COREWHEEL, nodes=1) as cluster,
+        Sink(source, leaders()[0], delete_on_flush=True) as first,
+        Sink(Sqlite(), leaders()[0], delete_on_flush=True) as second,
+    ):
         both, snapshot = [first, second], Sqlite()
         fill(leaders()[0])
         cluster.add_group("g1")
@@ -143,4 +147,5 @@ def moving_partitions(source: Source) -> None:
 
 
 print(f"SEED={SEED}")
+use_default_elections()
 run([standalone, competing_connectors, replica_set, moving_partitions])

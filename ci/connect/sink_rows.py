@@ -61,7 +61,7 @@ def field_ttls_do_not_become_the_ttl_of_the_key(database: Database) -> None:
 
 @in_both
 def expiry_flushes_and_lost_data(database: Database) -> None:
-    with corewheel(durable=False) as server, Sink(database, server) as sink:
+    with corewheel(durable=False) as server, Sink(database, server, delete_on_flush=True) as sink:
         for command in [
             "MSET k:1 a k:2 b k:3 c other d",
             "RENAME k:1 outside",
@@ -116,6 +116,36 @@ def eviction_keeps_rows(database: Database) -> None:
         assert "OOM" in connect("load", database, server, "-n", "small", "--retry-for=0", status=1)
 
 
+def eviction_causes_a_warning(_: Source) -> None:
+    database = Sqlite()
+    warning = "evicts keys, so rows can be overwritten"
+    with corewheel() as server:
+        for server_policy, own_policy, evicts in [
+            ("allkeys-lru", "default", True),
+            ("noeviction", "volatile-lru", True),
+            ("allkeys-lru", "noeviction", False),
+        ]:
+            call(server, "CONFIG", "SET", "maxmemory-policy", server_policy)
+            call(server, "NAMESPACE", "CONFIG", 0, "eviction", own_policy)
+            assert connect("sink", database, server, "--prefix=k:", "--once").count(warning) == evicts
+        with Sink(database, server) as sink:
+            sink.wait_log()
+            call(server, "NAMESPACE", "CONFIG", 0, "eviction", "default")
+            sink.wait_log(warning)
+
+
+def flushes_keep_rows(_: Source) -> None:
+    database = Sqlite()
+    with corewheel() as server:
+        for count, command in enumerate(["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"], 1):
+            call(server, "SET", f"k:{count}", "a")
+            connect("sink", database, server, "--prefix=k:", "--once")
+            call(server, *command.split())
+            log = connect("sink", database, server, "--prefix=k:", "--once")
+            assert len(rows(database)) == count
+            assert "--delete-on-flush" in log
+
+
 @in_both
 def load_names_bad_rows(database: Database) -> None:
     bad = [("list", '["a", null]'), ("list", "[]"), ("set", "["), ("hash", '{"a": {}}'), ("zset", '[["a", "nan"]]'), ("tree", "1")]
@@ -163,6 +193,8 @@ run(
         field_ttls_do_not_become_the_ttl_of_the_key,
         expiry_flushes_and_lost_data,
         eviction_keeps_rows,
+        eviction_causes_a_warning,
+        flushes_keep_rows,
         load_names_bad_rows,
         a_replaced_sqlite_file_loses_no_change,
         the_table_can_be_published,

@@ -4,5 +4,6 @@ pub(crate) mod cluster;
 pub(crate) mod connection;
 pub(crate) mod dump;
 pub(crate) mod lock;
+pub(crate) mod namespace;
 pub(crate) mod partition;
 pub(crate) mod resp;

@@ -1,8 +1,9 @@
 -- Applies one group's part of a batch; see target.rs.
--- KEYS: the state keys, then one key per operation.
--- ARGV: the number of state keys; the old and new value of each; then for each operation, the index of its state key, its name, the
--- number of its arguments, and those.
-local call, operations = redis.call, {}
+-- KEYS: the state key of each partition, then the ownership set of each, then one key per operation.
+-- ARGV: the number of partitions; the old and new state of each; whether other clients' keys may be replaced; then for each operation,
+-- the index of its partition, its name, the number of its arguments, and those.
+local call = redis.call
+local operations = {}
 
 -- Makes way for a value of this type. An update of only some columns needs the existing row.
 local function prepare(key, wanted, is_partial)
@@ -14,10 +15,6 @@ local function prepare(key, wanted, is_partial)
   elseif found ~= 'none' then
     call('UNLINK', key)
   end
-end
-
-function operations.delete(key)
-  call('UNLINK', key)
 end
 
 -- The number of unchanged fields, their names, then names and values. Other fields are removed last, so that a failure leaves the row.
@@ -44,8 +41,41 @@ function operations.members(key, first, last)
   for at = first, last, 2 do call('JSON.SET', key, ARGV[at], ARGV[at + 1]) end
 end
 
-local states, is_due = tonumber(ARGV[1]), {}
-for index = 1, states do
+-- Whether the key holds a row. For each column of the primary key, the arguments are its name, JSON path and text.
+local function is_row(key, first, last)
+  local found = call('TYPE', key).ok
+  for at = first, last, 3 do
+    local has_field = found == 'hash' and call('HGET', key, ARGV[at]) == ARGV[at + 2]
+    -- A document may spell the value differently from PostgreSQL, so only its presence counts.
+    local has_member = found == 'ReJSON-RL' and call('JSON.GET', key, ARGV[at + 1]) ~= '[]'
+    if not has_field and not has_member then return false end
+  end
+  return true
+end
+
+local function check_owner(name, key, owned)
+  if name ~= 'adopt' and call('SISMEMBER', owned, key) == 0 and call('EXISTS', key) == 1 then
+    error({err = 'OCCUPIED a row needs a key that this mirror did not write; remove the key, change the prefix, or pass --replace'})
+  end
+end
+
+-- A row is in the set for as long as it exists, even if the script fails between two calls.
+local function apply(name, key, owned, first, last)
+  if name == 'delete' then
+    call('UNLINK', key)
+    call('SREM', owned, key)
+  elseif name == 'adopt' then
+    if is_row(key, first, last) then call('SADD', owned, key) end
+  else
+    call('SADD', owned, key)
+    operations[name](key, first, last)
+  end
+end
+
+local partitions = tonumber(ARGV[1])
+local may_replace = ARGV[2 * partitions + 2] == 'true'
+local is_due = {}
+for index = 1, partitions do
   local state = call('GET', KEYS[index]) or ''
   is_due[index] = state ~= ARGV[2 * index + 1]
   if is_due[index] and state ~= ARGV[2 * index] then
@@ -53,18 +83,27 @@ for index = 1, states do
   end
 end
 
-local at = 2 * states + 2
-for index = states + 1, #KEYS do
-  local last = at + 2 + ARGV[at + 2]
-  if is_due[tonumber(ARGV[at])] then
-    local ok, failure = pcall(operations[ARGV[at + 1]], KEYS[index], at + 3, last)
-    if not ok then
-      return {err = (failure.err or failure) .. ' (key ' .. KEYS[index]:sub(1, 200):gsub('%c', '?') .. ')'}
+-- Owners are checked in a pass of their own, so that an occupied key does not leave half of a transaction.
+local passes = may_replace and {apply} or {check_owner, apply}
+for _, pass in ipairs(passes) do
+  local at = 2 * partitions + 3
+  for index = 2 * partitions + 1, #KEYS do
+    local partition = tonumber(ARGV[at])
+    local last = at + 2 + ARGV[at + 2]
+    if is_due[partition] then
+      local ok, failure = pcall(pass, ARGV[at + 1], KEYS[index], KEYS[partitions + partition], at + 3, last)
+      if not ok then
+        return {err = (failure.err or failure) .. ' (key ' .. KEYS[index]:sub(1, 200):gsub('%c', '?') .. ')'}
+      end
     end
+    at = last + 1
   end
-  at = last + 1
 end
 
-for index = 1, states do
-  if is_due[index] then call('SET', KEYS[index], ARGV[2 * index + 1]) end
+for index = 1, partitions do
+  if is_due[index] then
+    -- A default-ttl that was briefly in force must not make the mirror forget its keys later.
+    call('PERSIST', KEYS[partitions + index])
+    call('SET', KEYS[index], ARGV[2 * index + 1])
+  end
 end

@@ -18,6 +18,8 @@ const RELATIONS: &str = "
         WHEN relkind NOT IN ('r', 'p') OR relpersistence <> 'p' THEN 'it is not a logged table'
         WHEN indrelid IS NULL THEN 'it has no primary key'
         WHEN NOT indimmediate THEN 'its primary key is deferrable'
+        WHEN relkind = 'r' AND relreplident = 'f' AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v')
+            THEN 'with a virtual generated column, its replica identity must be DEFAULT, or PostgreSQL would refuse updates'
         WHEN relreplident NOT IN ('d', 'f') AND NOT indisreplident THEN 'its replica identity must be DEFAULT or FULL' END
     FROM tree JOIN pg_class c USING (oid) LEFT JOIN pg_index ON indrelid = c.oid AND indisprimary
     WHERE c.oid = ANY (ARRAY(SELECT oid FROM tree))
@@ -31,13 +33,34 @@ const COLUMNS: &str = "
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
     ORDER BY attnum";
 
+/// For the table's version: the attributes of composite types, and the labels of the enums that `COLUMNS` does not reach.
+/// A table without such types gets no rows, so the digest that release 0.2.0 stored for it stays valid.
+/// With joins in place of the subqueries, PostgreSQL would scan whole catalogs at every checkpoint.
+const NESTED_TYPES: &str = "
+    WITH RECURSIVE direct AS (
+        SELECT t.oid, typelem, typbasetype FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = $1 AND attnum > 0),
+    used(oid) AS (
+        SELECT oid FROM direct
+        UNION
+        SELECT pg_catalog.unnest((
+            SELECT ARRAY(VALUES (typelem), (typbasetype) UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid)
+            FROM pg_type WHERE oid = used.oid))
+        FROM used)
+    SELECT attrelid, attnum::text FROM pg_type JOIN pg_attribute ON attrelid = typrelid
+    WHERE oid = ANY (ARRAY(SELECT oid FROM used)) AND attnum > 0 AND NOT attisdropped
+    UNION ALL
+    SELECT oid, enumlabel::text FROM pg_enum WHERE enumtypid = ANY (ARRAY(SELECT oid FROM used))
+    AND NOT EXISTS (SELECT FROM direct WHERE enumtypid IN (direct.oid, typelem, typbasetype))
+    ORDER BY 1, 2";
+
 pub(super) struct Table {
     pub(super) oid: u32,
     /// Qualified and quoted.
     pub(super) name: String,
     pub(super) prefix: String,
-    /// In pgoutput's order, and like it without generated columns.
+    /// In pgoutput's order, without generated columns.
     pub(super) columns: Vec<Column>,
+    pub(super) generated_columns: Vec<String>,
     /// Indexes into `columns`.
     pub(super) primary_key: Vec<usize>,
     pub(super) partition_oids: Vec<u32>,
@@ -69,9 +92,13 @@ impl Table {
             return refuse(name, problem);
         }
         let attributes = connection.query::<7>(COLUMNS, &[oid])?;
-        let parts = relations.iter().flatten().chain(attributes.iter().flatten()).chain([&mapping.prefix]);
+        let nested_types = connection.query::<2>(NESTED_TYPES, &[oid])?;
+        let parts =
+            relations.iter().flatten().chain(attributes.iter().flatten()).chain(nested_types.iter().flatten()).chain([&mapping.prefix]);
         let version = parts.flat_map(|part| [part, "\0"]).collect();
-        let (mut columns, mut primary_key) = (Vec::new(), std::collections::BTreeMap::new());
+        let mut columns = Vec::new();
+        let mut generated_columns = Vec::new();
+        let mut primary_key = std::collections::BTreeMap::new();
         for [column, type_oid, type_name, output_function, key_position, generated, _] in attributes {
             if let Ok(position) = key_position.parse::<u32>() {
                 if !generated.is_empty() {
@@ -81,6 +108,8 @@ impl Table {
             }
             if generated.is_empty() {
                 columns.push(Column { name: column, type_oid: parse_oid(&type_oid)?, type_name, output_function });
+            } else {
+                generated_columns.push(column);
             }
         }
         Ok(Table {
@@ -88,6 +117,7 @@ impl Table {
             name: name.clone(),
             prefix: mapping.prefix.clone(),
             columns,
+            generated_columns,
             primary_key: primary_key.into_values().collect(),
             partition_oids: relations[1..].iter().map(|[oid, ..]| parse_oid(oid)).collect::<Result<_>>()?,
             version,
@@ -102,6 +132,11 @@ impl Table {
 
     pub(super) fn column_list(&self, indexes: impl Iterator<Item = usize>) -> String {
         indexes.map(|index| escape_identifier(&self.columns[index].name)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The values in `key`, if it has the form of this table's keys.
+    pub(super) fn primary_key_of(&self, key: &[u8]) -> Option<Vec<String>> {
+        key::decode(&self.prefix, key).filter(|values| values.len() == self.primary_key.len())
     }
 
     pub(super) fn key_of(&self, row: &[Datum<'_>]) -> Result<String> {

@@ -1,7 +1,7 @@
 //! Makes Corewheel equal to the snapshot of a new slot. Rows are replaced in place, so those that still exist stay readable.
 
 use super::catalog::Table;
-use super::source::Source;
+use super::source::{Schema, Source};
 use super::sweep;
 use super::target::Target;
 use crate::error::{Error, Result};
@@ -14,11 +14,21 @@ pub(super) fn run(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<()
     // From here on, a crash leads to another copy.
     target.reset(Lsn::default(), 0)?;
     let (schema, start, snapshot_name) = source.create_slot()?;
+    let result = copy_snapshot(source, target, &schema, &snapshot_name);
+    // The connector is about to exit, and its next start replaces the slot. Until then, this one would only retain WAL.
+    if matches!(result, Err(Error::Fatal(_)))
+        && let Err(error) = source.drop_slot()
+    {
+        log!("warning: cannot drop the slot, which retains WAL: {error}");
+    }
+    result?;
+    target.reset(start, schema.digest)
+}
+
+fn copy_snapshot(source: &mut Source<'_>, target: &mut Target<'_>, schema: &Schema, snapshot_name: &str) -> Result<()> {
     let mut snapshot = Connection::open(source.config, &[])?;
-    snapshot.execute(&format!(
-        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}",
-        escape_literal(&snapshot_name)
-    ))?;
+    snapshot
+        .execute(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}", escape_literal(snapshot_name)))?;
     for table in &schema.tables {
         snapshot.execute(&format!("LOCK TABLE {} IN ACCESS SHARE MODE", table.reference()))?;
     }
@@ -36,7 +46,7 @@ pub(super) fn run(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<()
     for table in &schema.tables {
         copy_table(&mut snapshot, table, target, interval)?;
     }
-    target.reset(start, schema.digest)
+    Ok(())
 }
 
 fn copy_table(snapshot: &mut Connection, table: &Table, target: &mut Target<'_>, interval: Duration) -> Result<()> {

@@ -11,6 +11,7 @@ mod row;
 mod source;
 mod sweep;
 mod target;
+mod upgrade;
 
 pub(crate) use options::Options;
 
@@ -51,12 +52,16 @@ fn session(options: &Options, postgres: &Config, cluster: &Cluster, lock_name: &
     Source::open(options, postgres)?.schema()?;
     let lock = Lock::acquire(cluster.clone(), lock_name, Duration::from_secs(options.lock_ttl))?;
     loop {
-        let mut target = Target::claim(cluster.clone(), &lock, options.format)?;
+        let mut target = Target::claim(cluster.clone(), &lock, options)?;
+        if target.needs_upgrade() {
+            let schema = Source::open(options, postgres)?.schema()?;
+            upgrade::run(&schema.tables, &mut target)?;
+        }
         let Err(error) = replay::run(&mut Source::open(options, postgres)?, &mut target);
         let Error::Stale(reason) = error else { return Err(error) };
         log!("copying: {reason}");
         // The failed batch may have been applied in some groups, so read the state again.
-        let mut target = Target::claim(cluster.clone(), &lock, options.format)?;
+        let mut target = Target::claim(cluster.clone(), &lock, options)?;
         copy::run(&mut Source::open(options, postgres)?, &mut target)?;
     }
 }

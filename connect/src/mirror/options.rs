@@ -12,7 +12,7 @@ const EXAMPLES: &str = "Examples:
   corewheel connect mirror postgres://app@localhost/shop --name shop --table users
   corewheel connect mirror postgres://app@db/shop --name shop --table sales.orders=order: --format json --to rediss://cache/shop
 
-Keys that have a table's prefix but match none of its rows are deleted.";
+The mirror changes only keys that it wrote. It stops if a row needs another client's key, unless you pass --replace.";
 
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -28,6 +28,9 @@ pub(crate) struct Options {
     /// How rows are stored
     #[arg(long, default_value = "hash")]
     pub(super) format: Format,
+    /// Overwrite another client's key if a row needs it
+    #[arg(long)]
+    pub(super) replace: bool,
     /// File whose first line is PostgreSQL's password [default: the URL's, or $PGPASSWORD]
     #[arg(long, value_name = "FILE")]
     pub(super) postgres_password_file: Option<PathBuf>,

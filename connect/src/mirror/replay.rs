@@ -8,6 +8,7 @@ use super::source::{Schema, Source};
 use super::target::{Position, Target};
 use crate::error::{Error, Result};
 use crate::postgres::pgoutput::{self, Datum, Event, Lsn};
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,8 @@ struct Replay<'a, 's, 't> {
     source: &'a mut Source<'s>,
     target: &'a mut Target<'t>,
     schema: &'a Schema,
+    /// By table OID, which of the stream's columns are generated. The mirror stores none, whether or not the publication has them.
+    generated: HashMap<u32, Vec<bool>>,
     /// The position of the last write, while a transaction is being received.
     transaction: Option<Position>,
     /// Every transaction before this has been pushed to the target.
@@ -34,7 +37,16 @@ pub(super) fn run(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<In
     let interval = Duration::from_millis(source.options.checkpoint_ms);
     source.start_replication(from, interval.min(STATUS_INTERVAL))?;
     log!("streaming from {from}");
-    let mut replay = Replay { source, target, schema: &schema, transaction: None, received: from, confirmed: from, unreported_changes: 0 };
+    let mut replay = Replay {
+        source,
+        target,
+        schema: &schema,
+        generated: HashMap::new(),
+        transaction: None,
+        received: from,
+        confirmed: from,
+        unreported_changes: 0,
+    };
     let Err(error) = replay.stream(interval);
     if matches!(error, Error::Fatal(_)) {
         // A dropped publication or removed WAL first shows as an error in the stream.
@@ -93,17 +105,30 @@ impl Replay<'_, '_, '_> {
                 self.target.reserve()?;
             }
             Event::Relation { oid, columns } => {
-                if let Some(table) = table(oid)
-                    && !table.columns.iter().map(|column| (column.name.as_str(), column.type_oid)).eq(columns)
-                {
+                let Some(table) = table(oid) else { return Ok(()) };
+                let is_generated = |name: &str| table.generated_columns.iter().any(|column| column == name);
+                self.generated.insert(oid, columns.iter().map(|(name, _)| is_generated(name)).collect());
+                let columns = self.without_generated(oid, columns);
+                if !table.columns.iter().map(|column| (column.name.as_str(), column.type_oid)).eq(columns) {
                     return Err(Error::Stale(format!("the columns of {} have changed", table.name)));
                 }
             }
-            Event::Change { oid, old, new } => table(oid).map_or(Ok(()), |table| self.apply(table, old, new))?,
+            Event::Change { oid, old, new } => {
+                let Some(table) = table(oid) else { return Ok(()) };
+                let old = old.map(|row| self.without_generated(oid, row));
+                let new = new.map(|row| self.without_generated(oid, row));
+                self.apply(table, old, new)?;
+            }
             Event::Truncate => return Err(Error::Stale("a table was truncated".into())),
             Event::Keepalive { .. } | Event::Ignored => {}
         }
         Ok(())
+    }
+
+    fn without_generated<T>(&self, oid: u32, mut columns: Vec<T>) -> Vec<T> {
+        let mut is_generated = self.generated.get(&oid).into_iter().flatten();
+        columns.retain(|_| is_generated.next() != Some(&true));
+        columns
     }
 
     fn apply<'d>(&mut self, table: &Table, old: Option<Vec<Datum<'d>>>, new: Option<Vec<Datum<'d>>>) -> Result<()> {

@@ -33,6 +33,18 @@ impl Operation {
     pub(super) fn delete() -> Operation {
         Operation { name: Operation::DELETE, args: Args::default() }
     }
+
+    /// Records the key as the mirror's if it holds a row with this primary key.
+    pub(super) fn adopt(table: &Table, primary_key: &[String]) -> Operation {
+        let mut args = Args::default();
+        for (index, value) in table.primary_key.iter().zip(primary_key) {
+            let name = &table.columns[*index].name;
+            args.push(name);
+            args.push(json_path(name));
+            args.push(value);
+        }
+        Operation { name: "adopt", args }
+    }
 }
 
 impl Format {

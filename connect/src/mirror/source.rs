@@ -15,6 +15,30 @@ const PUBLISHED: &str = "
     WHERE pubname = $1 AND pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot AND prqual IS NULL AND prattrs IS NULL
     ORDER BY prrelid";
 
+/// A table or partition whose updates and deletes PostgreSQL refuses because of the publication: it has no replica identity, or one with
+/// an unpublished generated column. The second rule came with `pubgencols` in version 18. Before that, the comparison is NULL.
+const BLOCKED_TABLE: &str = "
+    WITH RECURSIVE tree(oid, published_kind) AS (
+        SELECT prrelid, pg_catalog.to_jsonb(p) ->> 'pubgencols' FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
+        WHERE pubname = $1 AND (pubupdate OR pubdelete)
+        UNION ALL
+        SELECT inhrelid, published_kind FROM tree JOIN pg_inherits ON inhparent = tree.oid
+        WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
+    SELECT c.oid::regclass FROM tree JOIN pg_class c USING (oid)
+    LEFT JOIN pg_index ON indrelid = c.oid AND indimmediate
+        AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
+    WHERE relkind = 'r' AND ((relreplident <> 'f' AND indrelid IS NULL) OR EXISTS (
+        SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated::text NOT IN ('', published_kind)
+        AND (relreplident = 'f' OR attnum = ANY (indkey[0:indnkeyatts - 1]))))
+    LIMIT 1";
+
+/// Whether one of the standby names is `*` or the connector's.
+const IS_SYNCHRONOUS: &str = r#"
+    SELECT pg_catalog.regexp_split_to_array(lower(current_setting('synchronous_standby_names')), '[[:space:],()"]+')
+        OPERATOR(pg_catalog.&&) ARRAY['*', current_setting('application_name')]"#;
+const SYNCHRONOUS_RISK: &str =
+    "synchronous_standby_names matches the mirror, so commits can wait for it and count it as a standby; list the real standbys by name";
+
 const SLOT: &str = "
     SELECT database = current_database() AND plugin = 'pgoutput', wal_status, confirmed_flush_lsn
     FROM pg_replication_slots WHERE slot_name = $1";
@@ -58,7 +82,14 @@ impl<'a> Source<'a> {
 
     pub(super) fn schema(&mut self) -> Result<Schema> {
         let describe = |mapping| Table::describe(&mut self.catalog, mapping);
-        let mut tables = self.options.tables.iter().map(describe).collect::<Result<Vec<_>>>()?;
+        let described = self.options.tables.iter().map(describe).collect::<Result<Vec<_>>>();
+        if described.is_err() {
+            // A failed query leaves its connection unusable.
+            self.catalog = Connection::open(self.config, &[])?;
+        }
+        // In this order, the DDL that makes the connector exit cannot leave a table blocked.
+        self.unblock_writes()?;
+        let mut tables = described?;
         tables.sort_by_key(|table| table.oid);
         for table in &tables {
             if tables.iter().filter(|other| other.oid == table.oid || other.partition_oids.contains(&table.oid)).count() > 1 {
@@ -75,6 +106,17 @@ impl<'a> Source<'a> {
         Ok(Schema { tables, digest: digest.finalize(), is_published })
     }
 
+    /// Drops the publication if it makes the application's writes fail. That changes the digest, so the mirror copies before it goes on.
+    fn unblock_writes(&mut self) -> Result<()> {
+        let Some([table]) = self.catalog.query(BLOCKED_TABLE, &[&self.name])?.pop() else { return Ok(()) };
+        let statement = format!("DROP PUBLICATION IF EXISTS {}", self.name);
+        // The role may not own the publication. That failure must leave `catalog` usable.
+        let dropped = Connection::open(self.config, &[])?.execute(&statement);
+        dropped.map_err(|error| error.about(format!("PostgreSQL refuses updates of {table} until you run {statement}")))?;
+        log!("dropped the publication {}, because it made PostgreSQL refuse updates of {table}", self.name);
+        Ok(())
+    }
+
     /// Replaces the slot, and the publication if it does not fit. Returns the schema from before the slot's start, that position, and the
     /// name of a snapshot at it. The snapshot can be imported until the next use of `replication`.
     pub(super) fn create_slot(&mut self) -> Result<(Schema, Lsn, String)> {
@@ -83,10 +125,13 @@ impl<'a> Source<'a> {
         // A missing privilege must not leave a slot behind that retains WAL.
         tables.iter().try_for_each(|table| self.catalog.execute(&format!("SELECT * FROM {table} LIMIT 0")))?;
         if self.slot()?.is_some() {
-            self.replication.execute(&format!("DROP_REPLICATION_SLOT {name}"))?;
+            self.drop_slot()?;
+        } else if self.is_synchronous()? {
+            // A mirror that has a slot only warns: its exit would leave stale rows, and the slot would retain WAL.
+            return Err(Error::Fatal(SYNCHRONOUS_RISK.into()));
         }
         if !schema.is_published {
-            let create = format!("CREATE PUBLICATION {name} FOR TABLE {} WITH (publish_via_partition_root)", tables.join(", "));
+            let create = format!("CREATE PUBLICATION {name} FOR TABLE {} WITH ({})", tables.join(", "), self.publication_options()?);
             self.catalog.execute(&format!("DROP PUBLICATION IF EXISTS {name}; {create}")).map_err(|error| error.about(create))?;
         }
         let schema = self.schema()?;
@@ -99,8 +144,36 @@ impl<'a> Source<'a> {
         Ok((schema, Lsn::parse(&start)?, snapshot))
     }
 
+    pub(super) fn drop_slot(&mut self) -> Result<()> {
+        self.replication.execute(&format!("DROP_REPLICATION_SLOT {}", self.name))
+    }
+
+    fn publication_options(&mut self) -> Result<&'static str> {
+        if self.catalog.query_one("SELECT current_setting('server_version_num')::int >= 180000", &[])? == ["t"] {
+            // The mirror discards these columns, but `REPLICA IDENTITY FULL` requires them, and a table can get either at any time.
+            return Ok("publish_via_partition_root, publish_generated_columns = stored");
+        }
+        Ok("publish_via_partition_root")
+    }
+
+    fn is_synchronous(&mut self) -> Result<bool> {
+        Ok(self.catalog.query_one(IS_SYNCHRONOUS, &[])? == ["t"])
+    }
+
+    /// Only PostgreSQL's administrator can change these settings.
+    fn warn_of_settings(&mut self) -> Result<()> {
+        if self.is_synchronous()? {
+            log!("warning: {SYNCHRONOUS_RISK}");
+        }
+        if self.catalog.query_one("SHOW max_slot_wal_keep_size", &[])? == ["-1"] {
+            log!("warning: max_slot_wal_keep_size is unlimited, so the slot of a stopped mirror can fill PostgreSQL's disk");
+        }
+        Ok(())
+    }
+
     pub(super) fn start_replication(&mut self, from: Lsn, poll_interval: Duration) -> Result<()> {
         self.check_slot(from)?;
+        self.warn_of_settings()?;
         let start = format!("START_REPLICATION SLOT {0} LOGICAL {from} (proto_version '1', publication_names '{0}')", self.name);
         self.replication.start_copy_both(&start, poll_interval)?;
         // PostgreSQL silently skips ahead to the slot's position, which another client could change until now.

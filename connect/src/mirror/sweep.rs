@@ -1,13 +1,13 @@
-//! Deletes the keys with a table's prefix that have no row in a snapshot.
+//! Deletes the keys that the mirror wrote for a table and that have no row in a snapshot.
 //!
-//! Each page of keys is looked up in PostgreSQL, so memory is constant and rows need no marker.
+//! Each page of keys is looked up in PostgreSQL, so memory is constant.
 
 use super::catalog::Table;
 use super::key;
 use super::row::Operation;
-use super::target::Target;
+use super::target::{Target, ownership_set};
 use crate::corewheel::partition;
-use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::resp::Args;
 use crate::error::{Error, Result};
 use crate::postgres::connection::Connection;
 use std::collections::HashSet;
@@ -16,39 +16,43 @@ const LOOKUP_KEYS_MAX: usize = 200;
 
 /// Returns the number of deleted keys.
 pub(super) fn run(snapshot: &mut Connection, table: &Table, target: &mut Target<'_>, mut progress: impl FnMut(usize)) -> Result<usize> {
-    let escape = |character| r"\*?[]".contains(character).then_some('\\').into_iter().chain([character]);
-    let pattern: String = table.prefix.chars().flat_map(escape).chain(['*']).collect();
+    let pattern = key::pattern(&table.prefix);
+    let mut cluster = target.cluster.clone();
     let mut deleted = 0;
-    let mut sweep = |keys: &[Reply], target: &mut Target<'_>| {
-        let decoded = keys.iter().filter_map(|key| key::decode(&table.prefix, key.bytes()));
-        let candidates: Vec<_> = decoded.filter(|values| values.len() == table.primary_key.len()).collect();
-        let existing = look_up(snapshot, table, &candidates)?;
-        progress(keys.len());
-        keys.iter().filter(|key| !existing.contains(key.text())).try_for_each(|key| {
-            deleted += 1;
-            target.push(key.bytes().to_vec(), Operation::delete(), None)
-        })
+    let mut sweep = |pending: &mut Vec<String>| -> Result<()> {
+        for keys in std::mem::take(pending).chunks(LOOKUP_KEYS_MAX) {
+            let candidates: Vec<_> = keys.iter().filter_map(|key| table.primary_key_of(key.as_bytes())).collect();
+            let existing = look_up(snapshot, table, &candidates)?;
+            progress(keys.len());
+            for key in keys.iter().filter(|key| !existing.contains(*key)) {
+                deleted += 1;
+                target.push(key.clone().into(), Operation::delete(), None)?;
+            }
+        }
+        Ok(())
     };
-    // A cursor is valid on one node, and a scan can miss a partition that moves. Either failure repeats the scan. Errors of `sweep`
-    // are nested, so that they end the retries.
-    target.cluster.clone().retry(|cluster| {
-        let epochs = cluster.settled_epochs()?;
-        for partitions in cluster.by_group(0..partition::COUNT) {
+    // Small partitions share a query.
+    let mut pending = Vec::new();
+    for partition in 0..partition::COUNT {
+        let set = ownership_set(&cluster.partition_keys[partition]);
+        // A cursor is valid on one node, so a retry starts the set again. Errors of `sweep` are nested, so that they end the retries.
+        cluster.retry(|cluster| {
             let mut cursor = Some("0".to_owned());
             while let Some(from) = cursor {
-                let page = cluster.owner(partitions[0])?.call(&Args::of(&["SCAN", &from, "MATCH", &pattern, "COUNT", "1000"]))?;
-                if let Err(error) = page.item(1).items().chunks(LOOKUP_KEYS_MAX).try_for_each(|keys| sweep(keys, target)) {
+                let page = cluster.owner(partition)?.call(&Args::of(&["SSCAN", &set, &from, "MATCH", &pattern, "COUNT", "1000"]))?;
+                pending.extend(page.item(1).items().iter().map(|key| key.text().to_owned()));
+                if pending.len() >= LOOKUP_KEYS_MAX
+                    && let Err(error) = sweep(&mut pending)
+                {
                     return Ok(Err(error));
                 }
                 cursor = Some(page.item(0).text().to_owned()).filter(|next| next != "0");
             }
-        }
-        if cluster.settled_epochs()? == epochs {
-            Ok(target.flush())
-        } else {
-            Err(Error::Transient("partitions moved during the sweep".into()))
-        }
-    })??;
+            Ok(Ok(()))
+        })??;
+    }
+    sweep(&mut pending)?;
+    target.flush()?;
     Ok(deleted)
 }
 

@@ -9,11 +9,15 @@
 //! - Anything else: a later holder has claimed the partition, or it has lost writes. The batch is rejected.
 //!
 //! A position is confirmed to PostgreSQL only when all partitions have it. A partition that is behind the slot has therefore lost data.
+//!
+//! Each partition also has an ownership set with the keys that the mirror wrote. The script maintains it, and refuses to change other keys.
 
 use super::catalog::Column;
+use super::options::Options;
 use super::row::{Field, Format, Operation};
 use crate::corewheel::cluster::Cluster;
 use crate::corewheel::lock::Lock;
+use crate::corewheel::namespace::Settings;
 use crate::corewheel::partition;
 use crate::corewheel::resp::Args;
 use crate::error::{Error, Result};
@@ -27,6 +31,9 @@ const BATCH_BYTES: usize = 1 << 20;
 const SCRIPT: &str = concat!("#!lua\n", include_str!("apply.lua"));
 /// Deletes and checkpoints must pass on a full server.
 const SCRIPT_ALLOW_OOM: &str = concat!("#!lua flags=allow-oom\n", include_str!("apply.lua"));
+
+/// The last field of a state. Release 0.2.0 omits it, also after a downgrade, which shows that the ownership sets are incomplete.
+const STATE_VERSION: &str = "2";
 
 /// Covers the transactions that committed before `lsn`, and the first `step` writes of the one that commits there.
 /// The default means that there is no complete copy.
@@ -43,16 +50,25 @@ struct State {
     /// Includes the current batch.
     position: Position,
     digest: u64,
+    /// The partition may have rows that are not in its ownership set.
+    needs_upgrade: bool,
 }
 
 impl State {
     fn parse(stored: &str) -> State {
+        let fields: Vec<_> = stored.split(' ').collect();
         let parse = || {
-            let [_holder, _batch, lsn, step, digest] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
+            let [_holder, _batch, lsn, step, digest, ..] = fields[..] else { return None };
             Some((Position { lsn: Lsn::parse(lsn).ok()?, step: step.parse().ok()? }, digest.parse().ok()?))
         };
         let (position, digest) = parse().unwrap_or_default();
-        State { stored: stored.to_owned(), position, digest }
+        let needs_upgrade = matches!(fields[..], [_holder, _batch, _lsn, _step, _digest]);
+        State { stored: stored.to_owned(), position, digest, needs_upgrade }
+    }
+
+    fn encode(&self, stamp: &str) -> String {
+        let fields = format!("{stamp} {} {} {}", self.position.lsn, self.position.step, self.digest);
+        if self.needs_upgrade { fields } else { format!("{fields} {STATE_VERSION}") }
     }
 }
 
@@ -68,6 +84,7 @@ struct Batch {
 pub(super) struct Target<'a> {
     pub(super) cluster: Cluster,
     pub(super) format: Format,
+    may_replace: bool,
     lock: &'a Lock,
     states: Vec<State>,
     batch: Batch,
@@ -75,14 +92,26 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     /// Puts the lock's token into every partition, which rejects all later writes of earlier holders.
-    pub(super) fn claim(cluster: Cluster, lock: &'a Lock, format: Format) -> Result<Target<'a>> {
-        let mut target = Target { cluster, format, lock, states: Vec::new(), batch: Batch::default() };
+    pub(super) fn claim(cluster: Cluster, lock: &'a Lock, options: &Options) -> Result<Target<'a>> {
+        let mut target =
+            Target { cluster, format: options.format, may_replace: options.replace, lock, states: Vec::new(), batch: Batch::default() };
         target.check_settings()?;
         target.states = target.read_states()?;
         // The lock was still ours after the read, so none of these values is from a later holder.
         lock.verify()?;
         target.write_states()?;
         Ok(target)
+    }
+
+    pub(super) fn needs_upgrade(&self) -> bool {
+        self.states.iter().any(|state| state.needs_upgrade)
+    }
+
+    /// Records that the ownership sets are complete.
+    pub(super) fn finish_upgrade(&mut self) -> Result<()> {
+        self.flush()?;
+        self.states.iter_mut().for_each(|state| state.needs_upgrade = false);
+        self.write_states()
     }
 
     /// The position that all partitions have reached.
@@ -148,15 +177,21 @@ impl<'a> Target<'a> {
         if batch.is_empty() {
             return Ok(());
         }
-        let (stamp, state_keys) = (self.lock.next_stamp(), self.cluster.partition_keys.clone());
-        let new_value = |State { position, digest, .. }: &State| format!("{stamp} {} {} {digest}", position.lsn, position.step);
+        let stamp = self.lock.next_stamp();
+        let state_keys = self.cluster.partition_keys.clone();
         let request = |partitions: &[usize]| {
-            let (mut script, mut keys, mut args) = (SCRIPT_ALLOW_OOM, Args::default(), Args::of(&[&partitions.len().to_string()]));
+            let mut script = SCRIPT_ALLOW_OOM;
+            let mut keys = Args::default();
+            let mut args = Args::of(&[&partitions.len().to_string()]);
             for &partition in partitions {
                 keys.push(&state_keys[partition]);
                 args.push(&self.states[partition].stored);
-                args.push(new_value(&self.states[partition]));
+                args.push(self.states[partition].encode(&stamp));
             }
+            for &partition in partitions {
+                keys.push(ownership_set(&state_keys[partition]));
+            }
+            args.push(self.may_replace.to_string());
             for (index, partition) in (1..).zip(partitions) {
                 for (key, operation) in &batch[partition] {
                     keys.push(key);
@@ -175,7 +210,7 @@ impl<'a> Target<'a> {
             request
         };
         self.cluster.retry(|cluster| self.lock.check().and_then(|()| cluster.scatter(batch.keys().copied(), request)))?;
-        batch.into_keys().for_each(|partition| self.states[partition].stored = new_value(&self.states[partition]));
+        batch.into_keys().for_each(|partition| self.states[partition].stored = self.states[partition].encode(&stamp));
         Ok(())
     }
 
@@ -228,22 +263,19 @@ fn state_changed() -> Error {
     Error::Fenced("another connector has taken over, or Corewheel has lost data".into())
 }
 
+/// It shares the state key's hash tag, and so its partition.
+pub(super) fn ownership_set(state_key: &str) -> String {
+    format!("{state_key}:keys")
+}
+
 fn settings_problem(cluster: &mut Cluster) -> Result<Option<String>> {
-    let namespace = cluster.config.namespace.clone();
-    for partitions in cluster.by_group(0..partition::COUNT) {
-        let leader = cluster.owner(partitions[0])?;
-        let info = leader.call(&Args::of(&["NAMESPACE", "INFO", &namespace]))?;
-        let option = |name| info.items().chunks_exact(2).find(|pair| pair[0].text() == name).map_or("", |pair| pair[1].text());
-        let keeps_keys = match option("eviction") {
-            "default" => leader.call(&Args::of(&["INFO", "memory"]))?.text().lines().any(|line| line == "maxmemory_policy:noeviction"),
-            policy => policy == "noeviction",
-        };
-        if !keeps_keys {
-            return Ok(Some(format!("a mirror requires noeviction; run: NAMESPACE CONFIG {namespace} eviction noeviction")));
-        }
-        if option("default-ttl") != "0" || !option("retention").is_empty() {
-            return Ok(Some(format!("mirrored rows must not expire, but namespace {namespace} has default-ttl or retention")));
-        }
+    let settings = Settings::read(cluster)?;
+    let namespace = &cluster.config.namespace;
+    if settings.evicts {
+        return Ok(Some(format!("a mirror requires noeviction; run: NAMESPACE CONFIG {namespace} eviction noeviction")));
+    }
+    if settings.expires {
+        return Ok(Some(format!("mirrored rows must not expire, but namespace {namespace} has default-ttl or retention")));
     }
     Ok(None)
 }

@@ -3,6 +3,7 @@
 //! Passing a cursor to the server acknowledges it, so only committed cursors are passed. After any error, including a commit whose outcome
 //! is unknown, the connector reconnects and reads the stored one.
 
+use super::eviction::EvictionCheck;
 use super::page::Page;
 use super::progress::Progress;
 use super::retry::retry;
@@ -29,7 +30,9 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register_conditional_shutdown(signal, (!is_continuous).into(), Arc::new(true.into()))?;
     }
-    let (mut was_registered, mut progress) = (false, Progress::default());
+    let mut was_registered = false;
+    let mut progress = Progress::default();
+    let mut eviction = EvictionCheck::default();
     retry(options.endpoints.retry_limit(is_continuous), |has_progressed| {
         let mut table = Table { database: location.open(!options.drop)?, name: &options.endpoints.table, prefix: &options.prefix };
         cluster.attempt(|cluster| {
@@ -41,7 +44,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
                 log!("sink {name} writes the prefix {:?} to {}", table.prefix, table.name);
             }
             let cursor = registry::cursor(&mut table)?;
-            Session { table, cluster, name, cursor, once: options.once, progress: &mut progress }.follow(has_progressed)
+            Session { table, cluster, name, cursor, options, progress: &mut progress, eviction: &mut eviction }.follow(has_progressed)
         })
     })
 }
@@ -88,14 +91,16 @@ struct Session<'a> {
     name: String,
     /// Committed in the database.
     cursor: Vec<u8>,
-    once: bool,
+    options: &'a SinkOptions,
     progress: &'a mut Progress,
+    eviction: &'a mut EvictionCheck,
 }
 
 impl Session<'_> {
     fn follow(&mut self, has_progressed: &mut bool) -> Result<()> {
         let (mut maintained_at, mut epochs) = (Instant::now(), None);
         loop {
+            self.eviction.poll(self.cluster)?;
             let (mut served, mut complete, mut now_ms) = (0, 0, u64::MAX);
             for share in self.cluster.by_group(0..partition::COUNT) {
                 let page = self.transfer_page(share[0])?;
@@ -103,7 +108,7 @@ impl Session<'_> {
             }
             *has_progressed = true;
             let is_caught_up = complete == partition::COUNT && served == complete;
-            let is_done = self.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
+            let is_done = self.options.once && is_caught_up && self.is_map_unchanged(&mut epochs)?;
             if is_done || maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
                 self.table.delete_expired(now_ms)?;
                 if served < partition::COUNT {
@@ -126,7 +131,12 @@ impl Session<'_> {
         loop {
             let mut request = Args::of(&["SINK", "READ", &self.name]);
             request.push(&self.cursor);
-            let page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
+            let mut page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
+            if !page.flushed.is_empty() && !self.options.delete_on_flush {
+                // The table may hold the only copy, and emptying a cache is routine.
+                log!("warning: the namespace was flushed or swapped, but its rows stay; --delete-on-flush would have deleted them");
+                page.flushed.clear();
+            }
             let is_empty = page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
             if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
                 self.cursor.clone_from(&page.cursor);
@@ -142,7 +152,7 @@ impl Session<'_> {
         log!("standing by: another connector has advanced the cursor");
         loop {
             let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
-            if self.once || previous == self.cursor {
+            if self.options.once || previous == self.cursor {
                 return Ok(());
             }
             sleep(STANDBY_INTERVAL);

@@ -1,6 +1,7 @@
 //! `corewheel connect sink` and `load`: keys as the rows of a PostgreSQL or SQLite table.
 
 mod database;
+mod eviction;
 pub(crate) mod follow;
 pub(crate) mod load;
 mod options;

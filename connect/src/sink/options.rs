@@ -13,7 +13,7 @@ const SINK_EXAMPLES: &str = "Examples:
   corewheel connect sink sqlite:///var/lib/app/keys.db --prefix user:
   corewheel connect sink postgres://app@db/shop --prefix cart: --from rediss://cache/shop
 
-FLUSHDB deletes the rows. The server retains changes for a stopped sink until you remove it with --drop.";
+The server retains changes for a stopped sink until you remove it with --drop.";
 
 const LOAD_EXAMPLES: &str = "Examples:
   corewheel connect load sqlite:///var/lib/app/keys.db
@@ -31,6 +31,9 @@ pub(crate) struct SinkOptions {
     /// Exit once the table has caught up; the server keeps retaining changes
     #[arg(long)]
     pub(super) once: bool,
+    /// Let FLUSHDB, FLUSHALL and SWAPDB delete the rows, including those of evicted keys
+    #[arg(long)]
+    pub(super) delete_on_flush: bool,
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,

@@ -1,0 +1,20 @@
+"""`corewheel connect` has the flags of every release in ci/fixtures/released."""
+
+import sys
+import unittest
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from e2e.released import RELEASES, current_flags, is_connector_flag
+
+
+class ReleasedFlags(unittest.TestCase):
+    def test_none_is_missing(self) -> None:
+        names = {name for surface in RELEASES.glob("*/surface.txt") for name in surface.read_text().splitlines()}
+        released = set(filter(is_connector_flag, names))
+        self.assertTrue(released)
+        self.assertEqual(released - current_flags(released), set())
+
+
+if __name__ == "__main__":
+    unittest.main()

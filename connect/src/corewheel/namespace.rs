@@ -1,0 +1,34 @@
+//! The settings under which a namespace loses keys that no client has deleted.
+
+use super::cluster::Cluster;
+use super::partition;
+use super::resp::Args;
+use crate::error::Result;
+
+#[derive(Default)]
+pub(crate) struct Settings {
+    /// By the namespace's own policy, or else by the server's.
+    pub(crate) evicts: bool,
+    /// By `default-ttl` or `retention`.
+    pub(crate) expires: bool,
+}
+
+impl Settings {
+    /// Asks every group's leader, because each node has its own `maxmemory-policy`.
+    pub(crate) fn read(cluster: &mut Cluster) -> Result<Settings> {
+        let request = Args::of(&["NAMESPACE", "INFO", &cluster.config.namespace]);
+        let mut settings = Settings::default();
+        for partitions in cluster.by_group(0..partition::COUNT) {
+            let leader = cluster.owner(partitions[0])?;
+            let info = leader.call(&request)?;
+            let option = |name| info.items().chunks_exact(2).find(|pair| pair[0].text() == name).map_or("", |pair| pair[1].text());
+            let keeps_keys = match option("eviction") {
+                "default" => leader.call(&Args::of(&["INFO", "memory"]))?.text().lines().any(|line| line == "maxmemory_policy:noeviction"),
+                policy => policy == "noeviction",
+            };
+            settings.evicts |= !keeps_keys;
+            settings.expires |= option("default-ttl") != "0" || !option("retention").is_empty();
+        }
+        Ok(settings)
+    }
+}
