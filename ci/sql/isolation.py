@@ -160,6 +160,23 @@ class Isolation(unittest.TestCase):
                 with self.subTest(name, level=level):
                     self.assertEqual(ours.play(level, schedule, count), reference.play(level, schedule, 0 if name in ROW_MOVES else count))
 
+    def test_a_row_that_changes_partition_keeps_its_foreign_keys(self) -> None:
+        ours = self.player(SqlServer())
+        reference = self.player(Postgres())
+        update = "UPDATE t SET k = 3 WHERE k = 1"
+        merge = "MERGE INTO t USING (VALUES (1)) s (k) ON t.k = s.k WHEN MATCHED THEN UPDATE SET k = 3"
+        others = ["INSERT INTO child VALUES (1)", f"{get(1)} FOR KEY SHARE"]
+        schedules = [f"a {update}; b! INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING"]
+        for move in (update, merge):
+            schedules += [f"a {move}; b! {other}" for other in others] + [f"a {other}; b! {move}" for other in others]
+        for schedule in schedules:
+            for level in LEVELS:
+                with self.subTest(schedule, level=level):
+                    self.assertEqual(ours.play(level, schedule, partitions=2), reference.play(level, schedule))
+        ours.admin.execute(partitioned(SETUP, 2))
+        partitions = [ours.admin.execute(f"UPDATE t SET k = {key} WHERE k = 1 RETURNING tableoid").fetchall() for key in (1, 3)]
+        self.assertNotEqual(partitions[0], partitions[1], "the row must change partition")
+
     def test_a_writer_never_misses_a_new_index(self) -> None:
         """PostgreSQL reports the duplicate at every level, because its catalog ignores the snapshot."""
         player = self.player(SqlServer())

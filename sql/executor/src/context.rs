@@ -1,7 +1,7 @@
 //! Everything that one execution of a statement reads: its transaction, catalog, parameters and session.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use sql_planner::binder::Variables;
@@ -34,6 +34,8 @@ pub struct Context {
     pub(crate) after: Mutex<AfterEvents>,
     /// Whether a routine or trigger that can write has run.
     pub(crate) has_nested: AtomicBool,
+    /// Whether a foreign key's action is changing rows.
+    pub(crate) is_cascading: AtomicBool,
     /// Set for `EXPLAIN ANALYZE`.
     pub(crate) meter: OnceLock<Meter>,
     system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
@@ -52,11 +54,17 @@ impl Context {
             compound: OnceLock::new(),
             after: Mutex::default(),
             has_nested: AtomicBool::new(false),
+            is_cascading: AtomicBool::new(false),
             meter: OnceLock::new(),
             system_rows: Mutex::default(),
             parameters,
             this: this.clone(),
         })
+    }
+
+    /// In PostgreSQL, a foreign key's action is itself a trigger.
+    pub(crate) fn trigger_depth(&self) -> u16 {
+        self.scope.depth.1 + u16::from(self.is_cascading.load(Ordering::Relaxed))
     }
 
     pub(crate) fn relations(&self) -> Relations<'_> {

@@ -99,7 +99,7 @@ impl Context {
                 self.signal(*id, name == "pg_terminate_backend")?.into()
             }
             ("txid_current", _) => self.transaction_id()?.into(),
-            ("pg_trigger_depth", _) => i64::from(self.scope.depth.1).into(),
+            ("pg_trigger_depth", _) => i64::from(self.trigger_depth()).into(),
             ("pg_postmaster_start_time", _) => Datum::Timestamp(session.instance.start_time),
             ("current_query", _) => lock(&session.activity).query.as_str().into(),
             ("inet_client_addr", _) => lock(&session.activity)

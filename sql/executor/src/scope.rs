@@ -116,7 +116,8 @@ impl Variables {
     }
 
     pub(crate) fn restore(&mut self, mark: Mark) {
-        (self.settings, self.changed_catalog) = (mark.settings, mark.changed_catalog);
+        self.settings.roll_back(mark.settings);
+        self.changed_catalog = mark.changed_catalog;
         self.deferred.restore(mark.deferred);
         self.cursors.close_since(mark.cursors);
         self.signals.truncate(mark.signals);

@@ -350,6 +350,7 @@ impl Settings {
     /// Resets everything except the role and the modes of the open transaction.
     pub(crate) fn reset_all(&mut self) -> Result<()> {
         let previous = std::mem::replace(self, Self::starting_with(self.initial.clone()));
+        self.keep_names(&previous.current);
         self.set_identity(previous.after_commit.identity.clone(), false)?;
         self.set_identity(previous.current.identity.clone(), true)?;
         self.copy_transaction_modes(&previous.current)
@@ -360,7 +361,27 @@ impl Settings {
     }
 
     pub(crate) fn end_transaction(&mut self) {
-        self.current = self.after_commit.clone();
+        let ended = std::mem::replace(&mut self.current, self.after_commit.clone());
+        self.keep_names(&ended);
+    }
+
+    pub(crate) fn roll_back(&mut self, saved: Self) {
+        let undone = std::mem::replace(self, saved);
+        self.keep_names(&undone.current);
+    }
+
+    /// As in PostgreSQL, a custom parameter stays defined, and empty, once it has been set.
+    fn keep_names(&mut self, previous: &Values) {
+        for values in [&mut self.current, &mut self.after_commit] {
+            // Names are only ever added, so equal counts mean equal names.
+            if values.text.len() == previous.text.len() {
+                continue;
+            }
+            let text = &mut Arc::make_mut(values).text;
+            for name in previous.text.keys().filter(|name| name.contains('.')) {
+                text.entry(name.clone()).or_default();
+            }
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! `ALTER` and `COMMENT`.
 
+use std::collections::HashSet;
+
 use sql_planner::objects::{Definition, Object};
 use sql_planner::schema::{Oid, Schema, Table};
 use sql_types::{Error, Result};
@@ -9,6 +11,44 @@ use super::constraints::require_unused_constraint_name;
 use super::{Editor, column_position, find_constraint};
 use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind, Rule};
 use crate::{Context, Property};
+
+/// As in PostgreSQL, the actions of one statement run in passes, and only within a pass in the order written.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    DropRules,
+    /// Dropped columns share this pass, because the `USING` of a new type may read them.
+    ChangeColumns,
+    Add,
+}
+
+impl Pass {
+    fn of(action: &Alteration, added_columns: &HashSet<&str>, table: &Table) -> Pass {
+        use ColumnChange::{Default, DropExpression, DropIdentity, NotNull, Type};
+        match action {
+            // These can only mean what the statement itself adds. PostgreSQL refuses them, but earlier releases did not.
+            Alteration::Column(name, _) if added_columns.contains(name.as_str()) => Pass::Add,
+            Alteration::DropColumn { name, if_exists: false, .. } if table.column(name).is_none() => Pass::Add,
+            Alteration::DropConstraint { name, if_exists: false, .. } if find_constraint(table, name).is_err() => Pass::Add,
+            Alteration::DropConstraint { .. } => Pass::DropRules,
+            Alteration::Column(_, NotNull(false) | Default(None) | DropExpression | DropIdentity { .. }) => Pass::DropRules,
+            Alteration::DropColumn { .. } | Alteration::Column(_, Type(..)) => Pass::ChangeColumns,
+            _ => Pass::Add,
+        }
+    }
+}
+
+fn in_passes<'a>(actions: &'a [Alteration], table: &Table) -> Vec<(Pass, &'a Alteration)> {
+    let mut added_columns = HashSet::new();
+    let mut ordered = Vec::new();
+    for action in actions {
+        ordered.push((Pass::of(action, &added_columns, table), action));
+        if let Alteration::AddColumn { column, .. } = action {
+            added_columns.insert(column.name.as_str());
+        }
+    }
+    ordered.sort_by_key(|(pass, _)| *pass);
+    ordered
+}
 
 impl Editor {
     pub(super) async fn alter(
@@ -28,7 +68,7 @@ impl Editor {
         self.require_no_pending_checks(&table)?;
         self.lock(table.oid).await?;
         require_independent_conversions(&self.context, &table, actions)?;
-        for action in actions {
+        for (_, action) in in_passes(actions, &table) {
             match (index, action) {
                 (None, _) => Box::pin(self.alter_family(table.oid, action, recurses)).await?,
                 (Some(index), Alteration::Partition(name, _)) => {

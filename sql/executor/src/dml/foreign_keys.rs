@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sql_planner::objects::{self, Deferral, IndexOptions};
@@ -180,7 +181,10 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
             {
                 let values = replacements.keys().cloned().collect();
                 if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
-                    queue.extend(link.propagate(context, action, &values, &replacements).await?);
+                    context.is_cascading.store(true, Ordering::Relaxed);
+                    let caused = link.propagate(context, action, &values, &replacements).await;
+                    context.is_cascading.store(false, Ordering::Relaxed);
+                    queue.extend(caused?);
                 }
                 match action {
                     ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),

@@ -8,6 +8,7 @@ use sql_planner::Budget;
 use sql_planner::effects::{RowCheck, Subject};
 use sql_planner::objects::{Event, row_type};
 use sql_planner::schema::Oid;
+use sql_storage::{LockMode, LockWait};
 use sql_types::{Datum, Result};
 
 use super::foreign_keys::{KeyChanges, enforce};
@@ -208,6 +209,9 @@ impl Target {
             return Ok(());
         }
         self.require_unchanged(from, &old)?;
+        // An update holds only `NoKeyUpdate`, which would let another transaction reference the key that this removes.
+        let old_key = layout::row_key(&from.table, &old)?;
+        self.context.transaction().lock_keys(std::slice::from_ref(&old_key), LockMode::Update, LockWait::Block).await?;
         let removal = [self.writer(from).replacement(old.clone(), None)?];
         self.writer(from).write(&removal).await?;
         self.context.queue_after(from, self.occasion(Event::Delete, Some(&old)), None)?;
@@ -220,7 +224,7 @@ impl Target {
         let catalog = self.context.catalog().clone();
         for mut version in added.into_iter().filter_map(|change| change.new) {
             version.row[to.table.key_position()] = version.key[..].into();
-            self.context.transaction().place_row(Some(&layout::row_key(&from.table, &old)?), &version.key);
+            self.context.transaction().place_row(Some(&old_key), &version.key);
             self.writer(from).key_changes.record_move(&old, &convert(version.row.clone(), &to.table, &from.table), &to, &catalog);
             self.context.queue_after(&to, self.occasion(Event::Insert, None), Some(&version.row))?;
             let (old, new) = (convert(old.clone(), &from.table, &self.rules.table), convert(version.row, &to.table, &self.rules.table));

@@ -98,7 +98,7 @@ fn run(
 ) -> Result<Datum> {
     let (program, session) = (program(context, object, routine)?, context.session());
     let (mut scope, is_trigger) = (enter(context)?, routine.result == Type::Trigger);
-    scope.depth.1 += u16::from(is_trigger);
+    scope.depth.1 = context.trigger_depth() + u16::from(is_trigger);
     let can_write = is_trigger || routine.volatility() == Volatility::Volatile;
     if can_write {
         context.has_nested.store(true, Ordering::Relaxed);

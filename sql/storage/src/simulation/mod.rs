@@ -165,18 +165,23 @@ fn histories_are_strictly_serializable_whichever_party_fails() {
 
 #[test]
 fn breaking_any_rule_is_detected() {
-    use Bug::*;
-    for bug in [
-        TimestampBeforePrepare,
-        ReadsIgnoreThePrimary,
-        ResolvingDoesNotAbort,
-        PrepareRegisters,
-        DecisionDeletedEarly,
-        NoQuorum,
-        NoValidation,
-    ] {
-        let found = (0..300).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
-        println!("{bug:?}: {:?}", found.unwrap_or_else(|| panic!("{bug:?} went unnoticed")));
+    let not_serializable = "no serial order fits";
+    let not_atomic = "took effect";
+    // The seed to start from only saves time.
+    let bugs = [
+        (Bug::TimestampBeforePrepare, not_serializable, 0),
+        (Bug::ReadsIgnoreThePrimary, not_serializable, 42),
+        (Bug::ResolvingDoesNotAbort, not_atomic, 3),
+        (Bug::PrepareRegisters, not_atomic, 2),
+        (Bug::DecisionDeletedEarly, not_atomic, 1),
+        (Bug::NoQuorum, not_atomic, 0),
+        (Bug::NoValidation, not_serializable, 0),
+    ];
+    for (bug, symptom, first_seed) in bugs {
+        let has_symptom = |seed: &u64| run(*seed, Some(bug)).is_err_and(|violation| violation.contains(symptom));
+        let seed = (first_seed..first_seed + 300).find(has_symptom).unwrap_or_else(|| panic!("no seed detects {bug:?}"));
+        println!("{bug:?} is detected by seed {seed}");
+        run(seed, None).expect("the seed passes without the bug");
     }
 }
 
