@@ -49,7 +49,8 @@ export class Client {
    * Strings are returned as buffers, and integers as decimal strings.
    */
   call<T = unknown>(command: Argument[], { idempotent = false } = {}): Promise<T> {
-    return this.transport.call(command, idempotent);
+    // As in ioredis, JavaScript callers may nest a list of arguments.
+    return this.transport.call(command.flat(), idempotent);
   }
 
   /** Close leases, locks and memberships first, or they remain until they expire. */

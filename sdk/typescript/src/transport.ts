@@ -93,8 +93,8 @@ export class Transport {
   }
 
   /** Runs at once, for long polls and renewals. */
-  request<T>(command: Argument[], idempotent: boolean, signal?: AbortSignal): Promise<T> {
-    const [name, ...args] = command;
+  async request<T>(command: Argument[], idempotent: boolean, signal?: AbortSignal): Promise<T> {
+    const [name, ...args] = command.map(checkArgument);
     return this.retry(command, idempotent, signal, (connection) => connection.callBuffer(String(name), ...args) as Promise<T>);
   }
 
@@ -226,6 +226,14 @@ function translate(error: Error): CorewheelError {
   if (error.name !== "ReplyError") return new CorewheelError("DISCONNECTED", error.message);
   const [code, ...detail] = error.message.split(" ");
   return new CorewheelError(code === "WRONGPASS" ? "NOAUTH" : code, detail.join(" "));
+}
+
+/** JavaScript callers have no static types. ioredis would store an object as "[object Object]", and split an array into arguments. */
+function checkArgument(value: unknown): Argument {
+  if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  const hasNoText = typeof value === "object" && String(value).startsWith("[object ");
+  if (hasNoText || Array.isArray(value)) throw new TypeError("expected a string or a Buffer; encode an object with JSON.stringify");
+  return value as Argument;
 }
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {

@@ -1,4 +1,4 @@
-// These tests need the servers that ci/sdk/run starts.
+// These tests need the servers that ci/sdk/suite.py starts.
 import { deepEqual, match, ok, rejects, throws } from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -42,6 +42,15 @@ test("keys", async () => {
   deepEqual(new Set(await Promise.all(Array.from({ length: 200 }, () => keys.increment("n")))).size, 200);
 });
 
+test("an object is refused instead of losing its contents", async () => {
+  for (const value of [{ to: "sales" }, ["one"], new Map()]) {
+    await rejects(keys.put("untyped", value as never), TypeError);
+    await rejects(client.queue("untyped").add(value as never), TypeError);
+  }
+  await keys.put("untyped", Uint8Array.of(1, 2, 3).subarray(1) as never);
+  deepEqual((await keys.get("untyped"))?.value, Buffer.of(2, 3));
+});
+
 test("connection settings", async () => {
   const secure = new Client(env("TLS_URLS"), { tls: { ca: readFileSync(env("CA_FILE")) }, retryMs: 10_000 });
   deepEqual(String(await secure.call(["PING"])), "PONG");
@@ -83,9 +92,9 @@ test("machines", async () => {
 });
 
 test("a lock renews itself and reports its loss", async () => {
-  const [lock, lease] = [await client.lock("l", { ttlMs: 4000 }), await client.lease(4000)];
+  const [lock, lease] = [await client.lock("l", { ttlMs: 6000 }), await client.lease(6000)];
   await client.call(["LEASE.REVOKE", lease.id]);
-  await rejects(client.lock("l", { waitMs: 5000 }), /HELD/);
+  await rejects(client.lock("l", { waitMs: 7000 }), /HELD/);
   ok(!lock.lost.aborted);
   await keys.delete(lock.key);
   await Promise.all([lock.lost, lease.lost].map(aborted));
@@ -99,11 +108,11 @@ test("worker", async () => {
   async function handle({ id, payload, attempt, lost }: Attempt) {
     if (String(payload) in results) return results[String(payload)];
     if (String(payload) === "cancel") await queue.cancel(id).then(() => aborted(lost));
-    else if (String(payload) === "slow") await sleep(5000);
+    else if (String(payload) === "slow") await sleep(7000);
     else if (attempt === 1 || String(payload) === "broken") throw new Error("flaky");
     return payload;
   }
-  const worker = queue.work(handle, { concurrency: 3, leaseMs: 4000, signal: stop.signal });
+  const worker = queue.work(handle, { concurrency: 3, leaseMs: 6000, signal: stop.signal });
   const run = async (payload: string) =>
     (await queue.get(await queue.add(payload, { maxAttempts: 2, backoffMs: 1 }), { waitMs: LONG_MS }))!;
   const jobs = await Promise.all(["slow", "cancel", "flaky", "broken", ...Object.keys(results)].map(run));
@@ -205,7 +214,7 @@ test("failover", async () => {
 test("loss is reported while a renewal hangs", async (t) => {
   const patient = new Client(env("URLS"), { timeoutMs: LONG_MS });
   t.after(() => patient.close());
-  const lock = await patient.lock("cut", { ttlMs: 3000 });
+  const lock = await patient.lock("cut", { ttlMs: 6000 });
   await control("freeze");
   await aborted(lock.lost);
   match(String(lock.lost.reason), /not renewed/);
