@@ -24,32 +24,31 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       name: checks
-      command: bash .ci/run --keep-going
+      command: bash .ci/run
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
-        # Groups keep each job within the time limit. `.ci/run scripts` checks that they cover every section of ci/full.
-        # A group that tests the server binary starts with `release`.
+        # Groups keep each job within the time limit. `.ci/run tests/pipeline` checks that they cover every section of ci/full.
         include:
           - name: simulator
             sections: simulator fuzz linearizability
           - name: raft-simulator
             sections: raft_simulator regions spill
           - name: faults
-            sections: release instructions e2e durable replica_faults resharding upgrade
+            sections: instructions e2e durable replica_faults resharding upgrade
           - name: redis
-            sections: release conformance abuse frameworks redis_tcl redis_py
+            sections: conformance abuse frameworks redis_tcl redis_py
           - name: services
-            sections: release etcd rstmdb search sdk connect
+            sections: etcd rstmdb search sdk connect
           - name: sql
-            sections: release sql console soak deployment kubernetes
+            sections: sql console soak deployment kubernetes
           - name: packages
             sections: packages
           - name: distributed-sql
-            sections: release distributed_sql
+            sections: distributed_sql
           - name: coverage
             sections: coverage
           - name: image
@@ -57,7 +56,7 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       name: ${{ matrix.name }}
-      command: bash ci/full --keep-going ${{ matrix.sections }}
+      command: bash ci/full ${{ matrix.sections }}
       docker: ${{ matrix.name == 'image' }}
 
   packages:

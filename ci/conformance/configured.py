@@ -63,7 +63,7 @@ class Configured:
         self.server.stop()
         self.server.start()
 
-    def reload(self):
+    def reload(self, lines=1):
         """Has everything read again. What the server says of it."""
         said = os.path.getsize(self.server.log_path)
 
@@ -73,7 +73,7 @@ class Configured:
                 return file.read().decode()
 
         os.kill(self.server.pid, signal.SIGHUP)
-        until("SIGHUP is answered", lambda: "SIGHUP: " in news())
+        until("SIGHUP is answered", lambda: news().count("SIGHUP: ") >= lines)
         # What there is to say comes in several lines.
         time.sleep(0.2)
         return news()
@@ -82,7 +82,7 @@ class Configured:
 def until(what, holds):
     end = time.monotonic() + SECONDS_MAX
     while not holds():
-        assert time.monotonic() < end, f"{what}: not within {SECONDS_MAX} s"
+        assert time.monotonic() < end, f"timed out waiting for {what}"
         time.sleep(0.02)
 
 
@@ -124,7 +124,7 @@ def case_reloaded(program):
             assert client.call("CONFIG", "GET", "requirepass-file")[1].decode() == at.path("password")
         at.write("corewheel.toml", at.read("corewheel.toml") + f'timeout = 9\naudit-log = "{at.path("audit")}"\n')
         at.write("corewheel.toml", at.read("corewheel.toml") + "lua-time-limit = 2000\n")
-        said = at.reload()
+        said = at.reload(lines=3)
         assert "timeout: changed from '0' to '9'" in said and "busy-reply-threshold: changed from '1000' to '2000'" in said and f"audit-log: changing '' to '{at.path('audit')}' needs a restart" in said, said
         environment = dict(os.environ, COREWHEEL_PASSWORD="second")
         words = [program, "config", "diff", "--running", f"127.0.0.1:{at.server.port}", *at.server.words[2:]]

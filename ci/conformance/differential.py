@@ -13,6 +13,7 @@ import collections
 import os
 import random
 import sys
+import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
@@ -44,11 +45,11 @@ def any_key(command, reference, ours):
     return (reference is None) == (ours is None)
 
 
-def near(command, reference, ours):
+def near(command, reference, ours, tolerance_ms):
     """Time passed between the two."""
     unit = 1_000 if command[0].upper() in (b"TTL", b"EXPIRETIME") else 1
     return (isinstance(reference, int) and isinstance(ours, int) and reference > 0 and ours > 0
-            and abs(reference - ours) * unit <= TIME_TOLERANCE_MS)
+            and abs(reference - ours) * unit <= tolerance_ms)
 
 
 def lists(command, reference, ours):
@@ -148,11 +149,11 @@ def same_stream(command, reference, ours):
     return same(plain_stream(reference), plain_stream(ours))
 
 
-def same_pending(command, reference, ours):
+def same_pending(command, reference, ours, tolerance_ms):
     """An entry's idle time is the third thing said of it."""
     if len(command) == 3 or not (isinstance(reference, list) and isinstance(ours, list)) or len(reference) != len(ours):
         return reference == ours
-    return all(theirs[:2] + theirs[3:] == mine[:2] + mine[3:] and abs(theirs[2] - mine[2]) < TIME_TOLERANCE_MS for theirs, mine in zip(reference, ours))
+    return all(theirs[:2] + theirs[3:] == mine[:2] + mine[3:] and abs(theirs[2] - mine[2]) < tolerance_ms for theirs, mine in zip(reference, ours))
 
 
 ALLOWED = {
@@ -198,7 +199,7 @@ ALLOWED_TEXTS = [
 ]
 
 
-def equal(command, reference, ours):
+def equal(command, reference, ours, tolerance_ms=TIME_TOLERANCE_MS):
     if reference == ours:
         return True
     if reference[:1] == ours[:1] == b"-" and shown(reference) == shown(ours):
@@ -209,6 +210,8 @@ def equal(command, reference, ours):
     rule = ALLOWED.get(name)
     if rule is None or reference[:1] == b"-" or ours[:1] == b"-":
         return False
+    if rule in (near, same_pending):
+        return rule(command, resp.decode(reference)[0], resp.decode(ours)[0], tolerance_ms)
     return rule(command, resp.decode(reference)[0], resp.decode(ours)[0])
 
 
@@ -241,14 +244,17 @@ class Pair:
 
     def first_difference(self, commands):
         """Index of the first command answered differently, with both replies; None where all are the same."""
+        began = time.monotonic()
         try:
             batches = [commands[start:start + self.depth] for start in range(0, len(commands), self.depth)]
             replies = [[reply for batch in batches for reply in client.pipeline_raw(batch)] for client in self.clients]
         except (resp.Closed, OSError):
             replies = self.one_by_one(commands)
             self.connect()
+        # Times can differ by as long as the two runs took, plus a second of rounding.
+        tolerance_ms = max(TIME_TOLERANCE_MS, (time.monotonic() - began + 1) * 1000)
         for index, (command, reference, ours) in enumerate(zip(commands, *replies)):
-            if not equal(command, reference, ours):
+            if not equal(command, reference, ours, tolerance_ms):
                 return index, reference, ours
         return None
 

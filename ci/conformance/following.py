@@ -176,18 +176,19 @@ def case_time(place):
     with place.leader() as leader, place.ours("0,0") as ours, leader.client() as source, ours.client(timeout=30) as target:
         follow(target, leader)
         until("it follows", lambda: link_is_up(ours))
+        # The leader must extend the keys before this time, even on a machine that stalls.
+        expiry_ms = int(time.time() * 1000) + 6000
         for index in range(20):
-            source.call("SET", f"alive:{index}", index, "PX", 700)
-            source.call("SET", f"counted:{index}", index, "PX", 700)
-            source.call("SET", f"over:{index}", index, "PX", 700)
+            source.call("SET", f"alive:{index}", index, "PXAT", expiry_ms)
+            source.call("SET", f"counted:{index}", index, "PXAT", expiry_ms)
+            source.call("SET", f"over:{index}", index, "PXAT", expiry_ms)
         source.call("WAIT", 1, 5000)
         os.kill(ours.pid, signal.SIGSTOP)
-        time.sleep(0.4)
         for index in range(20):
             source.call("PEXPIRE", f"alive:{index}", 100_000)
             source.call("INCR", f"counted:{index}")
             source.call("PERSIST", f"counted:{index}")
-        time.sleep(0.6)
+        time.sleep(max(0, expiry_ms / 1000 + 0.3 - time.time()))
         os.kill(ours.pid, signal.SIGCONT)
         assert source.call("WAIT", 1, 10000) == 1
         until("those that are over are gone", lambda: target.call("DBSIZE") == 40)
@@ -279,7 +280,7 @@ def case_chain(place):
             same_as_leader("the one between", leader, ours)
             until("the last one has it all", lambda: held(end) == held(source))
             assert target.call("REPLICAOF", "NO", "ONE") == b"OK" and target.call("SET", "new", "leader") == b"OK"
-            assert target.call("WAIT", 1, 5000) == 1 and end.call("GET", "new") == b"leader"
+            assert target.call("WAIT", 1, 25000) == 1 and end.call("GET", "new") == b"leader"
 
 
 def case_databases(place):

@@ -62,7 +62,7 @@ def ready(server):
             with urllib.request.urlopen(f"http://127.0.0.1:{server.port + 2000}/readyz", timeout=SECONDS_MAX):
                 return
         except (OSError, urllib.error.URLError):
-            assert time.monotonic() < until, f"it is not ready:\n{server.log()}"
+            assert time.monotonic() < until, f"timed out waiting for readiness:\n{server.log()}"
             time.sleep(0.02)
 
 

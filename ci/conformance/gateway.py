@@ -572,7 +572,7 @@ def case_logging(place):
 
 def case_drain(place):
     """Told to stop, a server says so for as long as it was asked to, and serves whoever comes meanwhile. A second signal ends that."""
-    for patience, is_hurried in (("2", False), ("600", True)):
+    for patience, is_hurried in (("6", False), ("600", True)):
         with Gateway(place, extra=["--set", f"drain-delay-s={patience}"]) as at, at.server.client() as old:
             began = time.monotonic()
             at.server.process.send_signal(signal.SIGTERM)
@@ -584,7 +584,7 @@ def case_drain(place):
             if is_hurried:
                 at.server.process.send_signal(signal.SIGTERM)
             assert at.server.process.wait(20) == 0
-            assert is_hurried or time.monotonic() - began >= 2
+            assert is_hurried or time.monotonic() - began >= int(patience)
 
 
 def case_flood(place):

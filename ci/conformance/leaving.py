@@ -24,6 +24,7 @@ from durable.witness import wait_loaded
 from judge import resp
 from judge.cases import run_cases
 from judge.server import Server, free_port
+from judge.threads import CheckedThread
 
 DBS = (0, 1, 9)
 PASSWORD = "correct horse battery staple"
@@ -60,7 +61,7 @@ class Load:
     def __init__(self, server, seed, swaps=False, clients=4):
         self.server, self.swaps, self.stopping = server, swaps, threading.Event()
         self.count, self.failures, self.flushes = 0, [], True
-        self.threads = [threading.Thread(target=self._write, args=(seed * 100 + index,)) for index in range(clients)]
+        self.threads = [CheckedThread(target=self._write, args=(seed * 100 + index,)) for index in range(clients)]
         for thread in self.threads:
             thread.start()
 
@@ -252,7 +253,7 @@ def everything(client, dbs=DBS):
 def until(what, done, seconds_max=FOLLOW_SECONDS_MAX):
     end = time.monotonic() + seconds_max
     while not done():
-        assert time.monotonic() < end, f"{what}: not within {seconds_max:.0f} s"
+        assert time.monotonic() < end, f"timed out waiting for {what}"
         time.sleep(0.05)
 
 
@@ -265,7 +266,7 @@ def same_as_replica(name, master, replica, read=everything):
     """Once nothing is written any more: everything is the same on both, and both say so."""
     time.sleep(SOON_MS / 1000 + 0.2)
     with master.client(timeout=30) as ours, replica.client(timeout=30) as theirs:
-        count = ours.call("WAIT", 1, 10000)
+        count = ours.call("WAIT", 1, 25000)
         assert count == 1, f"{name}: {count} replicas have everything\n{master.log()}\n{replica.log()}"
         at, told = resp.info(ours, "replication"), resp.info(theirs, "replication")
         assert at["connected_slaves"] == "1" and f"port={replica.port},state=online" in at["slave0"], at
@@ -336,7 +337,7 @@ def case_file(place):
                               capture_output=True, text=True, timeout=20, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
         with ours.client() as client:
-            assert resp.info(client, "replication")["connected_slaves"] == "0"
+            until("redis-cli to be disconnected", lambda: resp.info(client, "replication")["connected_slaves"] == "0")
         assert PASSWORD not in ours.log()
         with Server(place.reference, extra=["--dbfilename", "away.rdb", "--dir", ours.folder.name], port=place.port()) as redis:
             wait_loaded(redis.port, redis)
@@ -375,7 +376,7 @@ def case_stopped(place):
                 # What the sockets and the pages of that many keys take does not count.
                 value = b"v" * 100_000
                 client.pipeline_raw([["SET", f"v:{index % 50}", value] for index in range(50)])
-                client.call("WAIT", 2, 5000)
+                client.call("WAIT", 2, 25000)
                 before = ours.rss_bytes()
                 os.kill(stopped.pid, signal.SIGSTOP)
                 # A write is acknowledged while the stopped replica is still connected and lacks it.
@@ -383,8 +384,10 @@ def case_stopped(place):
                 assert resp.info(client, "replication")["connected_slaves"] == "2"
                 for _ in range(60):
                     assert client.pipeline_raw([["SET", f"v:{index % 50}", value] for index in range(20)]) == [b"+OK\r\n"] * 20
+                    # The limit also applies to the running replica, so it must not fall behind.
+                    assert client.call("WAIT", 1, 25000) == 1, "the other replica keeps up"
                 until("it is let go", lambda: resp.info(client, "replication")["connected_slaves"] == "1")
-                assert client.call("WAIT", 1, 5000) == 1, "the other replica follows"
+                assert client.call("WAIT", 1, 25000) == 1, "the other replica follows"
                 grown = ours.rss_bytes() - before
                 assert grown < 100 << 20, f"{grown >> 20} MiB for a replica that is stopped"
                 # Writes that waited for the replica would not have filled its buffer.

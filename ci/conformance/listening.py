@@ -19,6 +19,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from conformance import grammar, grammar_collections, grammar_streams
 from judge import resp
+from judge.gateway import until
 from judge.server import Server
 
 LATE_SECONDS_MAX = 30.0
@@ -342,6 +343,7 @@ class Listener:
     """A connection whose frames are taken until the echo of a word that only we know."""
 
     def __init__(self, server):
+        self.server = server
         self.client = server.client()
         self.count = 0
         # What comes is read later.
@@ -357,7 +359,10 @@ class Listener:
             self.is_silent = words[0] == "MULTI"
         if self.replies_are_off:
             # No echo shows that the command has run before another client sends the next one.
-            time.sleep(0.2)
+            port = self.client.socket.getsockname()[1]
+            last_command = rf" addr=\S+:{port} .* cmd={words[0].lower()}\b"
+            with self.server.client() as observer:
+                until(f"{words} to run", lambda: re.search(last_command, observer.call("CLIENT", "LIST").decode()))
 
     def frames(self):
         if self.is_silent:

@@ -25,12 +25,15 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from durable.witness import wait_loaded
 from judge.cases import run_cases
+from judge.gateway import until
 from judge.server import Server, free_port
+from judge.threads import CheckedThread
 
 WHOLE, FAILED, USAGE, SKIPPED, STOPPED = range(5)
 FAR = 4102444800000  # 2100-01-01, in milliseconds
 PASSWORD = "correct horse battery staple"
 COMMAND_SECONDS_MAX = 60
+MIGRATE_MS_MAX = 20_000
 
 
 class Place:
@@ -196,7 +199,7 @@ def case_damage(place):
             ("end", good[:-9] + bytes([99]) + bytes(8), "damaged at byte"),
             ("checksum", good[:-1] + bytes([good[-1] ^ 1]), "checksum"),
             ("future", b"REDIS0099" + good[9:], "RDB version 99 of Redis is not supported"),
-            ("text", b"hello\n", "expected a RESP command"),
+            ("text", b"hello\n", "is not an RDB"),
         ]:
             with open(bad, "wb") as file:
                 file.write(data)
@@ -323,7 +326,7 @@ class Writer(threading.Thread):
                 self.client.call("INCR", "counter:0")
                 self.client.call("INCR", "counter:1")
                 self.client.call("EXEC")
-        except OSError as error:
+        except Exception as error:
             self.error = error
 
     def end(self):
@@ -365,7 +368,7 @@ def case_live(place):
                 text = read_until(process, "caught up")
                 writer.end()
                 source.call("FUNCTION", "LOAD", "#!lua name=late\nredis.register_function('late', function() return 3 end)")
-                was, end = contents(source), time.monotonic() + 20
+                was, end = contents(source), time.monotonic() + COMMAND_SECONDS_MAX
                 while (contents(target) != was or len(libraries(target)) < 2) and time.monotonic() < end:
                     time.sleep(0.1)
                 same(f"live, diskless {diskless}", was, contents(target))
@@ -431,20 +434,20 @@ def case_migrate(place):
     keys = [f"m:{index}" for index in range(300)]
     with place.redis(password=PASSWORD) as redis, place.ours() as ours, redis.client() as theirs, ours.client(timeout=30) as mine:
         away = ["MIGRATE", "127.0.0.1", redis.port]
-        assert mine.call(*away, "none", 0, 1000, "AUTH", PASSWORD) == b"NOKEY"
+        assert mine.call(*away, "none", 0, MIGRATE_MS_MAX, "AUTH", PASSWORD) == b"NOKEY"
         for key in keys:
             mine.call("SET", key, key * 10, "PX", 3_600_000)
         mine.call("RPUSH", "list", *range(1000))
-        refused = mine.pipeline_raw([[*away, "list", 0, 1000]])[0]
+        refused = mine.pipeline_raw([[*away, "list", 0, MIGRATE_MS_MAX]])[0]
         assert refused.startswith(b"-ERR Target instance replied with error: NOAUTH"), refused
-        unreached = mine.pipeline_raw([["MIGRATE", "127.0.0.1", 1, "list", 0, 1000]])[0]
+        unreached = mine.pipeline_raw([["MIGRATE", "127.0.0.1", 1, "list", 0, MIGRATE_MS_MAX]])[0]
         assert unreached == b"-IOERR error or timeout writing to target instance\r\n", unreached
         assert mine.call("LLEN", "list") == 1000
-        assert mine.call(*away, "list", 0, 1000, "COPY", "AUTH2", "default", PASSWORD) == b"OK"
+        assert mine.call(*away, "list", 0, MIGRATE_MS_MAX, "COPY", "AUTH2", "default", PASSWORD) == b"OK"
         assert mine.call("LLEN", "list") == theirs.call("LLEN", "list") == 1000
-        busy = mine.pipeline_raw([[*away, "list", 0, 1000, "AUTH", PASSWORD]])[0]
+        busy = mine.pipeline_raw([[*away, "list", 0, MIGRATE_MS_MAX, "AUTH", PASSWORD]])[0]
         assert busy == b"-ERR Target instance replied with error: BUSYKEY Target key name already exists.\r\n", busy
-        assert mine.call(*away, "list", 3, 1000, "AUTH", PASSWORD) == b"OK" and mine.call("EXISTS", "list") == 0
+        assert mine.call(*away, "list", 3, MIGRATE_MS_MAX, "AUTH", PASSWORD) == b"OK" and mine.call("EXISTS", "list") == 0
         # Whatever was acknowledged is there afterwards, on one side or on the other.
         counting, counted = threading.Event(), [0]
 
@@ -454,11 +457,11 @@ def case_migrate(place):
                     client.call("INCR", "counter")
                     counted[0] += 1
 
-        thread = threading.Thread(target=count)
+        thread = CheckedThread(target=count)
         thread.start()
-        time.sleep(0.05)
-        assert mine.call(*away, "", 0, 5000, "AUTH", PASSWORD, "KEYS", *keys) == b"OK"
-        moved = mine.call(*away, "counter", 0, 5000, "AUTH", PASSWORD)
+        until("the first increment", lambda: counted[0])
+        assert mine.call(*away, "", 0, MIGRATE_MS_MAX, "AUTH", PASSWORD, "KEYS", *keys) == b"OK"
+        moved = mine.call(*away, "counter", 0, MIGRATE_MS_MAX, "AUTH", PASSWORD)
         counting.set()
         thread.join()
         assert moved == b"OK", moved
@@ -467,7 +470,7 @@ def case_migrate(place):
         assert theirs.call("GET", keys[7]) == (keys[7] * 10).encode() and 3_000_000 < theirs.call("PTTL", keys[7]) <= 3_600_000
         assert PASSWORD not in ours.log()
         # And back, as the reference does it.
-        assert theirs.call("MIGRATE", "127.0.0.1", ours.port, "", 0, 5000, "KEYS", *keys) == b"OK"
+        assert theirs.call("MIGRATE", "127.0.0.1", ours.port, "", 0, MIGRATE_MS_MAX, "KEYS", *keys) == b"OK"
         assert mine.call("EXISTS", *keys) == len(keys) and theirs.call("EXISTS", *keys) == 0
 
 

@@ -24,7 +24,7 @@ sys.path.insert(0, os.path.join(ROOT, "ci"))
 from judge.server import free_port  # noqa: E402
 
 HOME = os.path.join(ROOT, "target", "conformance", "prometheus")
-SCRAPES = 8
+SERIES_SECONDS_MAX = 90
 
 
 def fetch():
@@ -43,7 +43,7 @@ def get(url):
         return answer.read().decode()
 
 
-def until(what, ready, seconds=20):
+def until(what, ready, seconds=60):
     for _ in range(seconds * 10):
         try:
             if ready():
@@ -83,25 +83,26 @@ def judge(options, folder):
         flags = [f"--config.file={config}", f"--storage.tsdb.path={folder}/tsdb", f"--web.listen-address=127.0.0.1:{own}"]
         running.append(subprocess.Popen([prometheus, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         load = "set a b\nget a\nget none\nlpush a c\n" * 50 + "kv.put a b\nsm.machines\njob.add q a\nft._list\n"
-        for _ in range(SCRAPES):
-            subprocess.run(["redis-cli", "-p", str(port)], input=load, text=True, capture_output=True, check=False)
-            time.sleep(1)
-        checked = subprocess.run([promtool, "check", "metrics"], input=get(f"http://127.0.0.1:{http}/metrics"), text=True, capture_output=True, check=False)
-        if checked.returncode or checked.stdout or checked.stderr:
-            sys.exit(f"observed: promtool does not like the metrics\n{checked.stdout}{checked.stderr}")
         asked = f"http://127.0.0.1:{own}/api/v1/query?query="
         until("a scrape", lambda: json.loads(get(asked + "corewheel_build_info"))["data"]["result"])
         empty = []
-        count = 0
         for title, query in queries():
             if "corewheel_sql_" in query and not options.sql:
                 print(f"observed: not checked without --sql: {title}")
-                continue
-            count += 1
-            if not json.loads(get(asked + urllib.parse.quote(query)))["data"]["result"]:
-                empty.append(f"{title}: {query}")
+            else:
+                empty.append((title, query))
+        count = len(empty)
+        # A rate needs two scrapes under load, and Prometheus drops a scrape that takes over a second.
+        end = time.monotonic() + SERIES_SECONDS_MAX
+        while empty and time.monotonic() < end:
+            subprocess.run(["redis-cli", "-p", str(port)], input=load, text=True, capture_output=True, check=True)
+            time.sleep(1)
+            empty = [(title, query) for title, query in empty if not json.loads(get(asked + urllib.parse.quote(query)))["data"]["result"]]
+        checked = subprocess.run([promtool, "check", "metrics"], input=get(f"http://127.0.0.1:{http}/metrics"), text=True, capture_output=True, check=False)
+        if checked.returncode or checked.stdout or checked.stderr:
+            sys.exit(f"observed: promtool does not like the metrics\n{checked.stdout}{checked.stderr}")
         if empty:
-            sys.exit("observed: queries of the dashboard without a series\n" + "\n".join(empty))
+            sys.exit("observed: queries of the dashboard without a series\n" + "\n".join(f"{title}: {query}" for title, query in empty))
         names = set(re.findall(r"corewheel_\w+", get(f"http://127.0.0.1:{http}/metrics")))
         print(f"observed: {len(names)} metrics accepted, {count} queries of the dashboard return series, alerts load")
     finally:

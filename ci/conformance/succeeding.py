@@ -12,7 +12,6 @@ import os
 import re
 import signal
 import socket
-import subprocess
 import sys
 import tempfile
 import threading
@@ -20,6 +19,7 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
+from conformance.forbidding import ready
 from judge import resp
 from judge.server import Server
 
@@ -151,8 +151,7 @@ def replaced(command, rounds, cores, extra):
                     assert found == clients.counts, f"{found} is there, {clients.counts} were acknowledged"
                     info = dict(line.split(":", 1) for line in client.call("INFO").decode().splitlines() if ":" in line)
                     assert (info["process_id"], info["role"]) == (str(pids[-1]), "master"), info["process_id"]
-                http = subprocess.run(["curl", "--silent", "--fail", f"http://127.0.0.1:{server.port + 2000}/readyz"], check=False)
-                assert http.returncode == 0, "the gateway is there again"
+                ready(server)
             except BaseException:
                 print(server.log(), file=sys.stderr)
                 raise
@@ -165,7 +164,8 @@ def replaced(command, rounds, cores, extra):
 
 def heirs(server):
     """The processes that were started to take over."""
-    return [int(pid) for pid in re.findall(r"hot restart: started process (\d+)", server.log())]
+    with open(server.log_path, encoding="utf-8", errors="replace") as log:
+        return [int(pid) for pid in re.findall(r"hot restart: started process (\d+)", log.read())]
 
 
 def parent(pid):
@@ -198,7 +198,7 @@ def is_dead(pid):
 def wait_for(holds, what, server=None):
     until = time.monotonic() + SECONDS_MAX
     while not holds():
-        assert time.monotonic() < until, f"in vain: {what}\n{server.log() if server else ''}"
+        assert time.monotonic() < until, f"timed out waiting for {what}\n{server.log() if server else ''}"
         time.sleep(0.01)
 
 

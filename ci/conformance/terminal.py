@@ -25,6 +25,7 @@ import traceback
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
+from judge.gateway import until
 from judge.server import Server
 
 DONE, WRONG, USAGE, UNREACHABLE, INTERRUPTED = 0, 1, 2, 6, 130
@@ -93,7 +94,7 @@ class Terminal:
         """What was shown up to and with `pattern`; what follows is looked at next time."""
         end = time.monotonic() + SECONDS_MAX
         while not (found := re.search(pattern, self.seen)):
-            assert time.monotonic() < end, f"{pattern!r} never showed; there is {self.seen[-3000:]!r}"
+            assert time.monotonic() < end, f"timed out waiting for {pattern!r}; there is {self.seen[-3000:]!r}"
             if select.select([self.main], [], [], 0.1)[0]:
                 self.seen += os.read(self.main, 65536).decode("utf-8", "replace")
         shown, self.seen = self.seen[: found.end()], self.seen[found.end() :]
@@ -103,7 +104,7 @@ class Terminal:
         """The exit code, after everything that was shown."""
         end = time.monotonic() + SECONDS_MAX
         while self.process.poll() is None:
-            assert time.monotonic() < end, f"it does not end; there is {self.seen[-3000:]!r}"
+            assert time.monotonic() < end, f"timed out waiting for the exit; there is {self.seen[-3000:]!r}"
             self.drain(0.05)
         self.drain(0)
         return self.process.returncode
@@ -239,7 +240,9 @@ def case_conversation(place):
         # Before the editor listens, the terminal itself echoes what is typed, and that would pass for a line that was sent.
         terminal.until(prompt)
         terminal.type("BLPOP nothing 0\r")
-        terminal.until(r"BLPOP nothing 0\r[^>]*\r\n")  # the editor is done with the line: it was sent
+        terminal.until(r"BLPOP nothing 0\r[^>]*\r\n")  # the editor is done with the line
+        with server.client() as client:
+            until("BLPOP to block", lambda: b"blocked_clients:1" in client.call("INFO", "clients"))
         terminal.type(CTRL_C)
         terminal.until(prompt)
         terminal.type(CTRL_D)
@@ -414,9 +417,9 @@ def main():
         try:
             cases[name](place)
             print(f"pass  {name}")
-        except Exception:  # pylint: disable=broad-exception-caught
+        except Exception as error:  # pylint: disable=broad-exception-caught
             failed += 1
-            print(f"FAIL  {name}\n{traceback.format_exc(limit=-3)}", file=sys.stderr)
+            print(f"FAIL  {name}: {type(error).__name__} {error}\n{traceback.format_exc(limit=-3)}", file=sys.stderr)
     print(f"terminal: {len(chosen) - failed} of {len(chosen)} hold")
     return 1 if failed else 0
 

@@ -17,6 +17,7 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
+from judge.gateway import until  # noqa: E402
 from judge.server import free_port  # noqa: E402
 
 
@@ -73,13 +74,13 @@ def serve(command, folder, *flags, has_plain=True):
     pem = [f"--tls-{kind}-file={os.path.join(folder, name)}" for kind, name in (("cert", "first.crt"), ("key", "first.key"))]
     words = [*shlex.split(command), "--port", str(plain if has_plain else 0), "--tls-port", str(port), "--http-port", "off", *pem, *flags]
     process = subprocess.Popen(words, stdout=subprocess.DEVNULL)
-    for _ in range(200):
-        try:
-            socket.create_connection(("127.0.0.1", port)).close()
-            return process, plain, port
-        except OSError:
-            time.sleep(0.05)
-    sys.exit("tls: the server does not listen")
+    until("the TLS port", lambda: listens(port))
+    return process, plain, port
+
+
+def listens(port):
+    with socket.create_connection(("127.0.0.1", port)):
+        return True
 
 
 def check(what, found, expected):
@@ -205,6 +206,7 @@ def judge_cluster_ports(folder, command):
         try:
             own = (plain if has_plain else port) + 100
             what = "with a plain port" if has_plain else "without one"
+            until("the cluster port", lambda: listens(own))
             client = Client(folder, own)
             check(f"{what} a core's own port speaks TLS", (client.served_by(), client.ask("PING")), ("first", b"+PONG"))
             check(f"{what} it does so to cluster clients", client.ask("CLUSTER", "SLOTS")[0][2][1], b":%d" % own)

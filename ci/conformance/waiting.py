@@ -192,7 +192,7 @@ def lost(server, rounds=400):
                 waiter.send(resp.encode(words))
                 end = time.monotonic() + PATIENCE_S
                 while resp.info(speaker, "clients")["blocked_clients"] != "1":
-                    assert time.monotonic() < end, "it does not wait"
+                    assert time.monotonic() < end, "timed out waiting for the client to block"
                     time.sleep(0.001)
             speaker.call("LPUSH", key, "x")
             if speaker.call("LLEN", key) != 1:

@@ -6,6 +6,7 @@ archive, as of moments between two rounds, judged by what clients were told.
 """
 
 import argparse
+import ctypes
 import os
 import pathlib
 import re
@@ -19,9 +20,12 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from durable.backup import SECONDS_MAX, Load, Saves, Story, end, now_ms, settle
 from durable.stores import S3, Bucket, Folder, Relay, environment
+from judge.replica_set import wait_for
 from judge.report import Report
 
 EVERY_S = 1
+AT_FDCWD = -100
+RENAME_EXCHANGE = 2
 
 
 def serve(story):
@@ -37,7 +41,7 @@ def wait_until(client, what, holds):
     until = time.monotonic() + SECONDS_MAX
     while not holds(said := archived(client)):
         if time.monotonic() > until:
-            raise SystemExit(f"{what}: {said}")
+            raise TimeoutError(f"{what}: {said}")
         time.sleep(0.1)
     return said
 
@@ -49,6 +53,7 @@ def lived(story, server, marks):
             time.sleep(0.6)
             marks.append(now_ms())
         time.sleep(0.3)
+        wait_for("several snapshots", lambda: saves.count > 3)
     return saves.count
 
 
@@ -58,14 +63,16 @@ def out_of_reach(story, away, server, marks):
         wait_until(client, "a first round", lambda said: int(said["rounds"]) > 0)
         away(True)
         lived(story, server, marks)
-        said = wait_until(client, "the failure is noticed", lambda said: said["last_status"] == "err")
+        # The server updates `kept_bytes` once per round, after the status.
+        said = wait_until(client, "the failure is noticed", lambda said: said["last_status"] == "err" and said["kept_bytes"] != "0")
         answered = client.call("SET", "while", "away")
         story.report.row("while the store is away", f"{answered}, {said['kept_bytes']} bytes wait, {said['lag_ms']} ms behind", "goes on",
                          answered == b"OK" and int(said["kept_bytes"]) > 0 and int(said["lag_ms"]) > 1000 * EVERY_S and said["gaps"] == "0")
         away(False)
         written = now_ms()
-        said = wait_until(client, "it catches up", lambda said: said["last_status"] == "ok" and int(said["until_ms"]) > written)
+        wait_until(client, "it catches up", lambda said: said["last_status"] == "ok" and int(said["until_ms"]) > written)
         left = [path for path in (story.data / "log").iterdir() if path.name.endswith(".kept")]
+        said = wait_until(client, "no bytes are retained", lambda said: said["kept_bytes"] == "0")
         story.report.row("once it is back", f"{len(left)} files wait", "none", not left and said["kept_bytes"] == "0")
 
 
@@ -106,14 +113,12 @@ def run(story, away):
 def judge_folder(options, folder, report):
     store = pathlib.Path(folder) / "store"
     aside = store.with_name("aside")
+    aside.write_bytes(b"a file, where a directory was mounted")
 
-    def away(is_away):
-        if is_away:
-            store.rename(aside)
-            store.write_bytes(b"a file, where a directory was mounted")
-        else:
-            store.unlink()
-            aside.rename(store)
+    def away(_is_away):
+        # The swap is atomic, because the server creates a store that is missing.
+        if ctypes.CDLL(None, use_errno=True).renameat2(AT_FDCWD, bytes(store), AT_FDCWD, bytes(aside), RENAME_EXCHANGE):
+            raise OSError(ctypes.get_errno(), f"cannot swap {store} and {aside}")
 
     run(Story(options.server, folder, Folder(store), report), away)
 

@@ -26,11 +26,15 @@ import time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 from durable.stores import S3, Bucket, Folder, Relay, environment
+from judge.replica_set import wait_for
 from judge.report import Report
 from judge.resp import Client, Closed, Error
 from judge.server import Server
+from judge.threads import CheckedThread
 
 WRITERS = 4
+# Per writer and load phase, however slow the machine is.
+WRITES_MIN = 10
 SLOTS = 16
 TOGETHER = 6
 SECONDS_MAX = 90
@@ -101,12 +105,14 @@ class Load:
     """All writers, on and off."""
 
     def __init__(self, writers, port):
+        self.goals = {writer: len(writer.acked) + WRITES_MIN for writer in writers}
         self.over = threading.Event()
-        self.threads = [threading.Thread(target=writer.run, args=(port, self.over), daemon=True) for writer in writers]
+        self.threads = [CheckedThread(target=writer.run, args=(port, self.over), daemon=True) for writer in writers]
 
     def __enter__(self):
         for thread in self.threads:
             thread.start()
+        wait_for("the first writes", lambda: all(writer.trouble or len(writer.acked) >= goal for writer, goal in self.goals.items()))
         return self
 
     def __exit__(self, *_):
@@ -332,7 +338,7 @@ class Saves:
 
     def __init__(self, port):
         self.port, self.over, self.count = port, threading.Event(), 0
-        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread = CheckedThread(target=self.run, daemon=True)
 
     def run(self):
         try:
@@ -363,6 +369,7 @@ def check_under_snapshots(story):
             for _ in range(4):
                 time.sleep(0.4)
                 backups.append(story.create())
+                wait_for("more snapshots than backups", lambda: saves.count > len(backups))
         gone = [path for path in before if not path.exists()]
         story.report.row("snapshots while backups were taken", f"{saves.count}, {len(gone)} of {len(before)} files compacted", "more than backups",
                          saves.count > len(backups) and bool(gone))

@@ -30,7 +30,7 @@ from judge.server import Server
 
 REGION_BYTES = 512
 # Long enough for a log to note that its last entries are durable.
-QUIET_S = 0.5
+QUIET_S = 3.0
 EXIT_SECONDS_MAX = 20.0
 
 

@@ -52,7 +52,8 @@ class SmallDisk:
 
     def __exit__(self, *_):
         if self.reason is None:
-            subprocess.run(["umount", self.place], check=True)
+            # Lazy, because the kernel releases a process's io_uring files asynchronously.
+            subprocess.run(["umount", "--lazy", self.place], check=True)
 
 
 def value_of(number):

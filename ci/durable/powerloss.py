@@ -23,6 +23,7 @@ from pathlib import Path
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 from durable import lives
+from judge.replica_set import wait_for
 from judge.report import Report
 
 IMAGE_BYTES = 512 << 20
@@ -55,6 +56,7 @@ class LoopDisk:
         copy = self.image.with_name("copy")
         # A copy that overlaps a write could show a state that the disk never had.
         for _ in range(COPY_ATTEMPTS_MAX):
+            wait_for("the loop device to be idle", lambda: self.activity()[1] == 0)
             writes, _ = self.activity()
             subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
             if self.activity() == (writes, 0):

@@ -12,6 +12,7 @@ import time
 import zlib
 
 from judge import resp
+from judge.threads import CheckedThread
 
 # Clocks of one machine; a deadline this near says nothing.
 CLOCK_SLACK_S = 0.2
@@ -240,7 +241,7 @@ class Witness:
         work += [(self._set_sentinels, None), (self._read, None)]
         for target, argument in work:
             seed = self.chance.random()
-            thread = threading.Thread(target=self._run, args=(target, port, argument, random.Random(seed)), daemon=True)
+            thread = CheckedThread(target=self._run, args=(target, port, argument, random.Random(seed)), daemon=True)
             thread.start()
             self.threads.append(thread)
 

@@ -6,15 +6,14 @@ import json
 import os
 import random
 import select
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.cases import run_cases
+from judge.replica_set import reserve_ports
 from judge.server import Server
 
 
@@ -55,19 +54,10 @@ def case_adaptive_eviction_resists_a_scan(binary: str) -> None:
     assert ratios["allkeys-adaptive"] > ratios["allkeys-lru"] + 0.05, ratios
 
 
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 def case_http_connection_limit(binary: str) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = reserve_ports()
     flags = ["--http-port", str(port), "--grpc-port", "off", "--set", "http-max-connections=2"]
     with Server([binary, "server"], extra=flags), contextlib.ExitStack() as stack:
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline and not is_listening(port):
-            time.sleep(0.05)
         connections = [stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30))) for _ in range(3)]
         for connection in connections[:2]:
             connection.request("GET", "/livez")

@@ -13,6 +13,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from durable.witness import wait_loaded
 from judge.resp import encode
 from judge.server import Server
 
@@ -29,6 +30,7 @@ class Scripting(unittest.TestCase):
     def setUp(self) -> None:
         self.directory = self.enterContext(tempfile.TemporaryDirectory())
         self.server = self.enterContext(Server([COREWHEEL, "server"], extra=["--dir", f"{self.directory}/data"]))
+        wait_loaded(self.server.port, self.server)
         self.client = self.enterContext(self.server.client())
         self.cli = f"cli -p {self.server.port}"
 

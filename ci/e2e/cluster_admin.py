@@ -16,8 +16,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import Node, ReplicaSet, wait_for
 
 COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
-# Keeps the leader in place on a busy machine.
-STABLE = ["--peer-election-ms", "2000"]
 
 
 def run(arguments: str, status: int = 0) -> str:
@@ -61,7 +59,7 @@ def invalid_options() -> None:
 
 
 def learners_and_priority() -> None:
-    with ReplicaSet(COREWHEEL, 1, flags=[*STABLE, "--peer-catch-up-bytes", "0", "--log-segment-bytes", "64kb"]) as cluster:
+    with ReplicaSet(COREWHEEL, 1, flags=["--peer-catch-up-bytes", "0", "--log-segment-bytes", "64kb"]) as cluster:
         first = cluster.leader()
         for number in range(20):
             first.call("SET", number, "x" * 20_000)
@@ -89,7 +87,7 @@ def learners_and_priority() -> None:
 
 
 def replacement_and_removal() -> None:
-    cluster = ReplicaSet(COREWHEEL, flags=[*STABLE, "--peer-dead-ms", "3000"])
+    cluster = ReplicaSet(COREWHEEL, flags=["--peer-dead-ms", "3000"])
     peers = cluster.root / "peers"
     peers.write_text("\ufeff# nodes\r\n" + "\r\n".join(node.peer_address for node in cluster.nodes), encoding="utf-8")
     for node in cluster.nodes:
@@ -114,7 +112,7 @@ def replacement_and_removal() -> None:
 
 
 def refused_peers() -> None:
-    cluster = ReplicaSet(COREWHEEL, 1, flags=STABLE)
+    cluster = ReplicaSet(COREWHEEL, 1)
     (node,) = cluster.nodes
     for name in ("right", "wrong"):
         (cluster.root / name).write_text(name * 8)
@@ -142,7 +140,7 @@ def refused_peers() -> None:
 
 
 def forced_recovery() -> None:
-    with ReplicaSet(COREWHEEL, password="secret", flags=STABLE) as cluster:
+    with ReplicaSet(COREWHEEL, password="secret") as cluster:
         cluster.call("SET", "k", "v")
         cluster.verify()
         survivor, stale = cluster.followers()

@@ -198,8 +198,8 @@ def minority(cluster: ReplicaSet) -> None:
 
 
 def main() -> None:
-    # The long election timeout keeps the leader in place on a busy machine.
-    cluster = ReplicaSet(os.environ["COREWHEEL"], flags=["--peer-election-ms", "2000"])
+    # A member that stalls on a busy machine must not be reported as down.
+    cluster = ReplicaSet(os.environ["COREWHEEL"], flags=["--peer-suspect-ms", "5000"])
     tls = tls_flags(cluster.root / "tls")
     for node in cluster.nodes:
         node.flags += [*tls, "--audit-log", str(node.dir.with_suffix(".audit"))]

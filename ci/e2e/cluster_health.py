@@ -12,7 +12,8 @@ from judge import resp
 from judge.replica_set import Node, ReplicaSet, wait_for
 
 COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
-FLAGS = ["--peer-election-ms", "1000", "--peer-stall-ms", "3000"]
+# A busy machine stalls a healthy process for up to three seconds.
+FLAGS = ["--peer-election-ms", "4000", "--peer-stall-ms", "5000"]
 
 
 def tool(node: Node, *arguments: str) -> tuple[int, str]:
@@ -167,9 +168,11 @@ def main() -> None:
         damaged_snapshot,
         isolated_leader,
     ]
+    by_name = {case.__name__: case for case in cases}
+    chosen = [by_name[name] for name in sys.argv[1:] or by_name]
     # The cases mostly wait for timeouts.
     with ThreadPoolExecutor(3) as pool:
-        for case, result in [(case, pool.submit(case)) for case in cases if case.__name__ in sys.argv[1:] or len(sys.argv) == 1]:
+        for case, result in [(case, pool.submit(case)) for case in chosen]:
             result.result()
             print("ok", case.__name__, flush=True)
 

@@ -182,6 +182,7 @@ class Replicated(unittest.TestCase):
                 return json.load(response)
 
         with ReplicaSet(os.environ["COREWHEEL"], 3) as cluster:
+            until("the gateways", lambda: all(node.http("GET", "/readyz")[0] == 200 for node in cluster.nodes))
             leader = f"127.0.0.1:{cluster.leader().http_port}"
             until("all nodes have joined", lambda: [node["role"] for node in get(leader, "/v1/nodes")].count("follower") == 2)
             own, other, _ = nodes = sorted(get(leader, "/v1/nodes"), key=lambda node: node["role"])

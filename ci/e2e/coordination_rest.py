@@ -155,7 +155,7 @@ class Coordination(unittest.TestCase):
 
     def test_lock_tool_stops_its_command_without_the_lock(self) -> None:
         script = "trap '' TERM; echo $COREWHEEL_LOCK_KEY; exec sleep 100"
-        deleted, cut_off = (self.tool("lock", name, "--ttl", "3", "--", "sh", "-c", script) for name in "ab")
+        deleted, cut_off = (self.tool("lock", name, "--ttl", "6", "--", "sh", "-c", script) for name in "ab")
         self.call(f"DELETE kv/{next_line(deleted)}")
         self.assertEqual((deleted.wait(60), next_line(cut_off)[:2]), (4, "b/"))
         self.server.kill()

@@ -41,3 +41,4 @@ if __name__ == "__main__":
     for unlimited in (v1(-1), v2("max")):
         assert workers(unlimited) == (os.cpu_count(), True), unlimited
     assert workers(v2("100000"), cores="0,1") == (2, True)
+print("ok")

@@ -16,7 +16,8 @@ VALUE = b"v" * (1 << 20)
 
 def main() -> None:
     cpus = sorted(os.sched_getaffinity(0))
-    flags = ["--cluster-ports", "off"]
+    # The defaults of these ports lie outside the reserved block.
+    flags = ["--cluster-ports", "off", "--http-port", "off", "--grpc-port", "off"]
     server = Server([os.environ["COREWHEEL"], "server"], port=reserve_ports(), cores=f"{cpus[0]},{cpus[-1]}", extra=flags)
     with server, server.client() as client:
         client.call("SET", "{k}", VALUE)

@@ -88,7 +88,7 @@ def main() -> None:
         replica.call("REPLICAOF", "127.0.0.1", server.port)
         deadline = time.monotonic() + 60
         while b"master_link_status:up" not in replica.call("INFO", "replication"):
-            assert time.monotonic() < deadline, redis7.log()
+            assert time.monotonic() < deadline, f"timed out waiting for Redis:\n{redis7.log()}"
             time.sleep(0.05)
         compare(ours, reference, "CONFIG", "SET", "stream-node-max-entries", 5)
         for number in range(ROUNDS):
@@ -107,3 +107,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    print("ok")

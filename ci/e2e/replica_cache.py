@@ -76,3 +76,4 @@ def main(rounds: str = "2", durability: str = "none") -> None:
 
 if __name__ == "__main__":
     main(*sys.argv[1:])
+    print("ok")

@@ -143,8 +143,8 @@ def main() -> None:
     recreated_user()
     with tempfile.TemporaryDirectory() as root:
         standalone(Path(root))
-    # The long timeouts keep leaders and members in place on a busy machine.
-    cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--peer-election-ms", "2000", "--peer-suspect-ms", "10000"])
+    # The long timeout keeps members in place on a busy machine.
+    cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--peer-suspect-ms", "10000"])
     other = cluster.create_group("g1", 2)
     for node in other.nodes:
         node.flags += [f"--etcd-port={node.spare_port}", f"--rcp-port={node.spare_port + 1}"]
@@ -157,3 +157,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    print("ok")

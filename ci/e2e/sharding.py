@@ -191,8 +191,8 @@ def first_group_down(cluster: ShardedCluster) -> None:
 
 
 def main() -> None:
-    # The long timeouts keep leaders and members in place on a busy machine.
-    cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--peer-election-ms", "2000", "--peer-suspect-ms", "10000"])
+    # The long timeout keeps members in place on a busy machine.
+    cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--peer-suspect-ms", "10000"])
     other, secret = cluster.create_group("g1", 2), cluster.first.root / "secret"
     secret.write_text("a sufficiently long secret")
     for node in (*cluster.first.nodes, *other.nodes):

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -20,6 +21,12 @@ VALUE = b"x" * 8000
 
 def run(cluster: ShardedCluster, arguments: str, status: int = 0) -> str:
     done = cluster.cli("cluster", *arguments.split())
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def tool(*arguments: object, status: int = 0) -> str:
+    done = subprocess.run([COREWHEEL, *map(str, arguments)], capture_output=True, text=True, check=False)
     assert done.returncode == status, done
     return done.stdout + done.stderr
 
@@ -101,6 +108,33 @@ def backup_and_restore(cluster: ShardedCluster, folder: Path) -> None:
     check_data(cluster)
 
 
+def backup_over_http(cluster: ShardedCluster, folder: Path) -> None:
+    node = cluster.groups["g1"].leader()
+    status, backup = node.http("POST", "/v1/backups")
+    assert status == 201 and backup["groups"] == ["main", "g1"], backup
+    assert backup["bytes"] > len(KEYS) * len(VALUE) and node.http("GET", "/v1/backups")[1]["backups"][-1] == backup
+    tool("restore", "--from", folder / "store", "--cluster", "--backup", backup["id"], "--dir", folder / "from-http")
+    assert node.http("POST", f"/v1/backups/{backup['id']}/verify")[1]["files_damaged"] == 0
+    for part in (folder / "store/groups/main").rglob("node.zst"):
+        part.write_bytes(b"damaged")
+    assert node.http("POST", f"/v1/backups/{backup['id']}/verify")[1]["files_damaged"] == 1
+    report = tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
+    assert "files (group main)" in report and "checksums ok (group g1)" in report, report
+    shutil.rmtree(folder / "store/groups/main")
+    assert "of group 'main' is missing" in tool("backup", "list", "--from", folder / "store", status=1).splitlines()[-1]
+    shutil.rmtree(folder / "store/cluster")
+    assert "no complete cluster backup" in tool("backup", "verify", "--checksums-only", "--from", folder / "store", status=1)
+
+
+def partial_copies(cluster: ShardedCluster, folder: Path) -> None:
+    main, other = (f"127.0.0.1:{group.leader().port}" for group in cluster.groups.values())
+    password = folder / "password"
+    password.write_text("secret")
+    export = ["export", "rdb", folder / "main.rdb", "--force", "--from", main, "--from-password-file", password]
+    assert "incomplete" in tool(*export, status=3) and "incomplete" not in tool(*export, "--partial")
+    assert "the import is incomplete" in tool("import", folder / "main.rdb", "--to", other, "--to-password-file", password, status=1)
+
+
 def main() -> None:
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -111,6 +145,8 @@ def main() -> None:
         join(cluster)
         plans(cluster)
         backup_and_restore(cluster, Path(folder))
+        backup_over_http(cluster, Path(folder))
+        partial_copies(cluster, Path(folder))
     print("ok")
 
 

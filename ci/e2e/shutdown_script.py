@@ -35,3 +35,4 @@ if __name__ == "__main__":
     for count in (1, 2):
         with tempfile.TemporaryDirectory() as root:
             stop_during_script(Path(root), count)
+    print("ok")

@@ -14,6 +14,7 @@ from judge.sharded import ShardedCluster
 
 BINARY = os.environ["COREWHEEL"]
 DISK = ["--disk-limit", "256mb"]
+CPUS = sorted(os.sched_getaffinity(0))
 KEYS = 4200
 DATA_BYTES = 8 << 20
 
@@ -39,17 +40,23 @@ def run_all(node: Node, commands: list[list[object]]) -> list[bytes]:
         return [reply for start in range(0, len(commands), 50) for reply in client.pipeline_raw(commands[start : start + 50])]
 
 
+def append_and_await(leader: Node, follower: Node, keys: list[str]) -> None:
+    run_all(leader, [["APPEND", key, "!"] for key in keys])
+    wait_for("the follower", lambda: stale(follower, "STRLEN", keys[-1]) == len(value_of(0)) + 1)
+
+
 class SpillCluster(unittest.TestCase):
     def test_a_small_follower_keeps_up_reloads_and_leads(self) -> None:
-        with ReplicaSet(BINARY, flags=DISK) as cluster:
+        # With two cores, a value can be spilled while its core waits for the other to offer the batch.
+        with ReplicaSet(BINARY, flags=DISK, cores=[f"{CPUS[0]},{CPUS[-1]}"]) as cluster:
             leader, small = cluster.leader(), cluster.followers()[0]
             limit = shrink(small)
             run_all(leader, [["SET", f"key:{index}", value_of(index)] for index in range(KEYS)])
-            run_all(leader, [["APPEND", f"key:{index}", "!"] for index in range(0, KEYS, 3)])
-            wait_for("the follower", lambda: stale(small, "STRLEN", f"key:{KEYS - 3}") == len(value_of(0)) + 1)
+            # Each step fits the budget for prefetched values.
+            for first in range(0, KEYS, 150):
+                append_and_await(leader, small, [f"key:{index}" for index in range(first, first + 150, 3)])
             self.assertEqual(count(leader, "spill_entries"), 0)
-            # A value can be spilled between the check of a batch and its replay.
-            self.assertLess(count(small, "spill_blocking_reads"), 20)
+            self.assertEqual(count(small, "spill_blocking_reads"), 0)
             self.assertGreater(count(small, "spill_live_bytes"), DATA_BYTES)
             cluster.verify()
 

@@ -210,7 +210,7 @@ class StateMachines(unittest.TestCase):
         self.assertEqual([json.loads(line)["result"].get("wal_offset") for line in self.rcp.file], [*range(4, 104), None])
 
     def test_listener_settings_apply(self) -> None:
-        server = self.enterContext(Standalone(BINARY, *"--rcp-max-connections 2 --rcp-idle-timeout 1 --rcp-namespace 3".split()))
+        server = self.enterContext(Standalone(BINARY, *"--rcp-max-connections 2 --rcp-idle-timeout 5 --rcp-namespace 3".split()))
         watcher, idle, waiting = (self.enterContext(Rcp(server.rcp_port)) for _ in range(3))
         watcher.call("WATCH_ALL")
         idle.call("PUT_MACHINE", machine="m", version=1, definition=SWITCH)

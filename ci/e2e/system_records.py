@@ -62,6 +62,7 @@ def encrypted_backup_and_restore(root: Path) -> None:
         tool("restore", "--from", root / "store", "--dir", root / name, *flags, *key)
         with server("--dir", root / name, *key) as restored:
             run(restored, f"{PROTECTED}; AUTH temporary pw => {reply}")
+            wait_until(lambda: "  password " in restored.log())
             assert "password required" in " ".join(restored.log().split()), restored.log()
 
 

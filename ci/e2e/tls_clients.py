@@ -52,7 +52,7 @@ def run(arguments: str, status: int = 0) -> str:
 def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 30
     while not condition():
-        assert time.monotonic() < deadline, "condition was never met"
+        assert time.monotonic() < deadline, f"timed out waiting for the condition in line {condition.__code__.co_firstlineno}"
         time.sleep(0.05)
 
 

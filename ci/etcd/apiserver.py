@@ -17,7 +17,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from etcd import moving
 from judge.etcd import Etcd, process, reference, replicated
-from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, wait_for
+from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, use_default_elections, wait_for
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 NAMES = [f"map-{index:03}" for index in range(200)]
@@ -114,5 +114,6 @@ def a_watch_survives_a_failover() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     a_watch_survives_a_failover()
     objects_survive_the_move()

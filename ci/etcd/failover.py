@@ -14,7 +14,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, process, replicated
-from judge.replica_set import Refused, ReplicaSet, wait_for
+from judge.replica_set import QUICK_ELECTIONS, Refused, ReplicaSet, wait_for
 
 
 def write_until(stop: threading.Event, etcd: Etcd, name: bytes, acknowledged: dict[str, int]) -> None:
@@ -44,7 +44,7 @@ def fail_over(cluster: ReplicaSet, name: bytes, stack: contextlib.ExitStack, has
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     watch_tool = stack.enter_context(process([cluster.binary, "watch", "-p", leader.port, data.decode()], **pipes))
     lock_tool = stack.enter_context(
-        process([cluster.binary, "lock", "-p", followers[0].port, "tool", "--", "sh", "-c", "echo; cat"], **pipes)
+        process([cluster.binary, "lock", "-p", followers[0].port, "--ttl", "60", "tool", "--", "sh", "-c", "echo; cat"], **pipes)
     )
     assert watch_tool.stdout and lock_tool.stdout and watch_tool.stdout.readline() and lock_tool.stdout.readline()
 
@@ -53,7 +53,7 @@ def fail_over(cluster: ReplicaSet, name: bytes, stack: contextlib.ExitStack, has
     writer = stack.enter_context(ThreadPoolExecutor()).submit(write_until, stop, second, data, acknowledged)
     stack.callback(stop.set)
     wait_for("writes", lambda: len(acknowledged) > 20)
-    first.put(name + b"/ephemeral", lease=first.grant(2))
+    first.put(name + b"/ephemeral", lease=first.grant(5))
     leader.kill()
     before = len(acknowledged)
     wait_for("writes to the new leader", lambda: len(acknowledged) > before + 20 or writer.done())
@@ -91,7 +91,7 @@ def main() -> None:
     secret = tempfile.NamedTemporaryFile(buffering=0)
     secret.write(b"the secret of this replica set\n")
     flags = ["--peer-secret-file", secret.name] if options.peer_secret else []
-    with secret, replicated(os.environ["COREWHEEL"], *flags) as cluster:
+    with secret, replicated(os.environ["COREWHEEL"], *QUICK_ELECTIONS, *flags) as cluster:
         cluster.call("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@read", "+@write")
         for index in range(options.rounds):
             with contextlib.ExitStack() as stack:

@@ -15,6 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, EtcdError, prefix, process, reference, replicated, revision, standalone
 from judge.replica_set import LOOPBACK, TIMEOUT_S, reserve_ports, wait_for
+from judge.threads import CheckedThread
 from kubernetes.control_plane import issue_certificate
 
 COREWHEEL = os.environ["COREWHEEL"]
@@ -41,7 +42,8 @@ def current(etcd: Etcd) -> int:
 
 def leases(etcd: Etcd) -> dict[str, str]:
     ids = [lease["ID"] for lease in etcd.call("lease/leases").get("leases", [])]
-    return {lease: etcd.call("lease/timetolive", ID=lease)["grantedTTL"] for lease in ids}
+    # A lease that has expired since it was listed has no TTL.
+    return {lease: ttl for lease in ids if (ttl := etcd.call("lease/timetolive", ID=lease).get("grantedTTL"))}
 
 
 def error_of(etcd: Etcd, path: str, **fields: object) -> str:
@@ -80,7 +82,7 @@ def writing(etcd: Etcd) -> Iterator[None]:
             else:
                 etcd.put(key, rng.randbytes(20), lease=held[0] if choice < 8 else 0)
 
-    writer = threading.Thread(target=write)
+    writer = CheckedThread(target=write)
     writer.start()
     try:
         yield

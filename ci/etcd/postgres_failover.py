@@ -14,7 +14,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, b64, process, replicated
-from judge.replica_set import LOOPBACK, reserve_ports, wait_for
+from judge.replica_set import LOOPBACK, reserve_ports, use_default_elections, wait_for
 
 TIMEOUT_S = 180
 BIN = Path(max(glob.glob("/usr/lib/postgresql/*/bin/postgres"))).parent
@@ -82,4 +82,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

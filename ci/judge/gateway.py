@@ -88,7 +88,7 @@ def until(what, done, seconds_max=AWAY_SECONDS_MAX):
                 return
         except (OSError, http.client.HTTPException):
             pass
-        assert time.monotonic() < end, f"{what}: not within {seconds_max:.0f} s"
+        assert time.monotonic() < end, f"timed out waiting for {what}"
         time.sleep(0.02)
 
 

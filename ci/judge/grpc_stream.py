@@ -101,7 +101,7 @@ class GrpcStream:
             self.receive()
 
     def receive(self) -> None:
-        assert select.select([self.socket], [], [], TIMEOUT_S)[0], "no response"
+        assert select.select([self.socket], [], [], TIMEOUT_S)[0], "timed out waiting for a gRPC response"
         if not (received := self.socket.recv(1 << 20)):
             raise StreamEnded("the connection was closed")
         self.frames += received

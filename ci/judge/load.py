@@ -1,7 +1,8 @@
 """Fills a server with many small pairs, as fast as one Python process can write them."""
 
 import socket
-import threading
+
+from .threads import CheckedThread
 
 CHUNK_PAIRS = 5_000
 
@@ -28,7 +29,7 @@ def fill(port, first, last, value_bytes=16, expire_at_ms=None, value_of=None):
                 return
             got += len(data)
 
-    reader = threading.Thread(target=drain, daemon=True)
+    reader = CheckedThread(target=drain, daemon=True)
     reader.start()
     body = b"$%d\r\n%%0%dd\r\n" % (value_bytes, value_bytes)
     if expire_at_ms is None:

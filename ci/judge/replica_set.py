@@ -2,7 +2,6 @@
 
 import base64
 import contextlib
-import http.client
 import json
 import os
 import random
@@ -13,6 +12,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -24,11 +24,20 @@ TIMEOUT_S = 60.0
 LOOPBACK = "127.0.0.1"
 # A node's ports, from its main port: peers, HTTP, gRPC, four for the test's own use, then one per core.
 PORTS_PER_NODE = 16
+# With the server's default, a busy machine deposes leaders. A node's own flags take precedence.
+_election_flags = ["--peer-election-ms", "5000"]
+# For a test that waits for many failovers.
+QUICK_ELECTIONS = ["--peer-election-ms", "2000"]
 _reservations: list[socket.socket] = []
 
 
 class Refused(Exception):
     """An error reply."""
+
+
+def use_default_elections() -> None:
+    """Leaves the election timeout to the server. This is for benchmarks and fault tests, which have the machine to themselves."""
+    _election_flags.clear()
 
 
 def wait_for(what: str, probe: Callable[[], T | None], timeout_s: float = TIMEOUT_S) -> T:
@@ -101,6 +110,8 @@ class Node:
         flags = f"--bind {self.host} --port {self.port} --http-port {self.http_port} --grpc-port {self.grpc_port} --cores {self.cores}"
         flags += f" --cluster-port-first {self.cluster_port} --peer-listen {self.peer_address}"
         command = [*self.command, "server", "--dir", str(self.dir), *flags.split(), *self.discovery, *self.flags]
+        if "--peer-election-ms" not in command:
+            command += _election_flags
         environment = dict(os.environ, COREWHEEL_REQUIREPASS=self.password) if self.password else None
         with self.dir.with_suffix(".log").open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
@@ -156,10 +167,21 @@ class Node:
         headers = {"Content-Type": "application/json"}
         if login := login or (self.password and f"default:{self.password}"):
             headers["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
-        with contextlib.closing(http.client.HTTPConnection(self.host, self.http_port, timeout=TIMEOUT_S)) as connection:
+        with contextlib.closing(HTTPConnection(self.host, self.http_port, timeout=TIMEOUT_S)) as connection:
+            self._connect_to_gateway(connection)
             connection.request(method, path, body if body is None or isinstance(body, bytes) else json.dumps(body), headers)
             response = connection.getresponse()
             return response.status, json.load(response) if "json" in response.getheader("Content-Type", "") else response.read()
+
+    def _connect_to_gateway(self, connection: HTTPConnection) -> None:
+        """The gateway is a child process, so it may not listen yet when the node already answers."""
+
+        def connect() -> bool:
+            if self.running:
+                connection.connect()
+            return True
+
+        wait_for(f"the gateway of {self.address}", connect)
 
     def status(self) -> Any:
         return json.loads(self.call("REPLICASET", "STATUS"))

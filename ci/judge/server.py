@@ -12,7 +12,6 @@ import shlex
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 
@@ -21,6 +20,8 @@ from . import resp
 START_SECONDS_MAX = 60.0
 STOP_SECONDS_MAX = 60.0
 UNHEARD_SECONDS_MAX = 60.0
+RUST_PANIC_STATUS = 101
+CRASH_STATUSES = (RUST_PANIC_STATUS, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -signal.SIGSEGV)
 
 
 @functools.cache
@@ -133,8 +134,9 @@ class Server:
         return self
 
     def __exit__(self, *_):
-        self.stop()
-        self.folder.cleanup()
+        with self.folder:
+            if self.stop() in CRASH_STATUSES:
+                raise AssertionError(f"{self.words[0]} crashed with status {self.process.returncode}:\n{self.log()}")
 
     def start(self):
         def prepare():
@@ -158,6 +160,7 @@ class Server:
                 with socket.create_connection(("127.0.0.1", self.port), timeout=1.0) as probe:
                     probe.sendall(b"*1\r\n$4\r\nPING\r\n")
                     if probe.recv(1):
+                        self._probe_gateway()
                         break
             except OSError:
                 pass
@@ -165,6 +168,12 @@ class Server:
                 self.kill()
                 raise SystemExit(f"{shlex.join(self.words)} does not answer on {self.port}:\n{self.log()}")
             time.sleep(0.02)
+
+    def _probe_gateway(self):
+        """The gateway starts after the server. Raises OSError if the test named its port, and it does not listen yet."""
+        for flag, value in itertools.pairwise(self.words):
+            if flag == "--http-port" and value not in ("0", "off"):
+                socket.create_connection(("127.0.0.1", int(value)), timeout=1.0).close()
 
     def stop(self):
         """Asks politely, then not. Returns the exit code, negative for a signal."""
@@ -175,8 +184,8 @@ class Server:
             try:
                 self.process.wait(STOP_SECONDS_MAX)
             except subprocess.TimeoutExpired:
-                print(f"warning: {self.words[0]} ignored SIGTERM for {STOP_SECONDS_MAX} s", file=sys.stderr)
                 self.kill()
+                raise
         return self.process.returncode
 
     def kill(self):

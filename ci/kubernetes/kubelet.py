@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+from judge.threads import CheckedThread
 from kubernetes.control_plane import ApiError, ControlPlane
 from kubernetes.pod import Pod
 
@@ -12,9 +13,9 @@ from kubernetes.pod import Pod
 ADDRESSES = (f"127.1.{number // 250}.{number % 250 + 1}" for number in itertools.count())
 
 
-class Kubelet(threading.Thread):
+class Kubelet(CheckedThread):
     def __init__(self, plane: ControlPlane, namespace: str) -> None:
-        super().__init__(daemon=True)
+        super().__init__(target=self._sync_until_stopped, daemon=True)
         self.plane, self.path = plane, f"/api/v1/namespaces/{namespace}/pods"
         # Replaced instead of changed, so that other threads can iterate over it.
         self.pods: dict[str, Pod] = {}
@@ -25,11 +26,13 @@ class Kubelet(threading.Thread):
 
     def stop(self) -> None:
         self._stopping.set()
-        self.join()
-        for pod in self.pods.values():
-            pod.kill()
+        try:
+            self.join()
+        finally:
+            for pod in self.pods.values():
+                pod.kill()
 
-    def run(self) -> None:
+    def _sync_until_stopped(self) -> None:
         while not self._stopping.wait(0.3):
             manifests = {item["metadata"]["uid"]: item for item in self.plane.call("GET", self.path)["items"]}
             for pod in self.pods.values():

@@ -9,12 +9,12 @@ import re
 import signal
 import ssl
 import subprocess
-import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from judge.threads import CheckedThread
 from kubernetes.control_plane import HOST, PORT, ApiError, ControlPlane
 
 # Like the kubelet's probes, these requests do not verify the certificate.
@@ -112,7 +112,7 @@ class Pod:
         self.process = subprocess.Popen(
             command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
         )
-        self._reader = threading.Thread(target=self._read, args=(self.process.stdout,), daemon=True)
+        self._reader = CheckedThread(target=self._read, args=(self.process.stdout,), daemon=True)
         self._reader.start()
 
     def _read(self, output: Any) -> None:

@@ -4,21 +4,22 @@ import itertools
 import random
 import threading
 
+from judge.threads import CheckedThread
 from kubernetes.case import Case
 
 BATCH_KEYS = 500
 
 
-class Workload(threading.Thread):
+class Workload(CheckedThread):
     def __init__(self, case: Case, password: str) -> None:
-        super().__init__(daemon=True)
+        super().__init__(target=self._write_until_stopped, daemon=True)
         self.case, self.password = case, password
         self.acknowledged: list[int] = []
         self._stopping = threading.Event()
         self.start()
         case.addCleanup(self.stop)
 
-    def run(self) -> None:
+    def _write_until_stopped(self) -> None:
         for number in itertools.count():
             if self._stopping.wait(0.03):
                 return

@@ -3,8 +3,9 @@
 
 export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
 TOOLS=$PWD/target/tools
-# Concurrent installations wait for this lock, because apt fails if its own is taken.
+# Concurrent installations wait for these locks, because the package managers fail if their own are taken.
 APT_LOCK=/run/lock/corewheel-apt
+CONDA_LOCK=/run/lock/corewheel-conda
 # Most modules of a Python package are never imported, so compiling them all on installation is wasted.
 export PIP_COMPILE=0
 export REDIS_PY=${REDIS_PY:-redis==8.2.1}
@@ -29,7 +30,7 @@ apt_install() {
 conda_install() {
     if compgen -G "$TOOLS/$1/conda-meta/$1-$2-*.json" >/dev/null; then return; fi
     command -v micromamba >/dev/null || die "micromamba is required to install $1 from conda-forge"
-    micromamba create -y -q -p "$TOOLS/$1" -c conda-forge "$1==$2" "${@:3}"
+    flock "$CONDA_LOCK" micromamba create -y -q -p "$TOOLS/$1" -c conda-forge "$1==$2" "${@:3}"
 }
 
 # pip_install NAME REQUIREMENT...: installs into the virtual environment $TOOLS/NAME.
@@ -45,11 +46,6 @@ npm_install() {
     (cd "$1" && flock package.json npm install --no-audit --no-fund --no-package-lock)
 }
 
-# npm_run DIRECTORY SCRIPT: runs one of a package's scripts.
-npm_run() {
-    npm_install "$1" && (cd "$1" && npm run "$2")
-}
-
 # Go compiles its standard library on first use, which is quicker without optimization.
 install_go_and_java() {
     command -v javac >/dev/null || apt_install default-jdk-headless
@@ -63,66 +59,46 @@ install_rstmdb() {
     export PATH=${RSTMDB_BIN:-$TOOLS/rstmdb/bin}:$PATH
 }
 
+install_basics() {
+    apt_install build-essential curl e2fsprogs iproute2 libseccomp2 openssl pkg-config python3-venv rsync util-linux
+    echo "$(rustc --version), $(uname -sr), $(nproc) CPUs"
+}
+
 # Redis 7.0 from Debian is the reference server. Redis 8 and Valkey stay off PATH because both provide a `redis-server`.
 install_peers() {
     apt_install redis-server redis-tools
     [ -n "${REDIS8_SERVER:-}" ] || conda_install redis-server 8.8.0
     [ -n "${VALKEY_SERVER:-}" ] || conda_install valkey-server 9.1.0
-    export REDIS7_SERVER=${REDIS7_SERVER:-/usr/bin/redis-server}
-    export REDIS8_SERVER=${REDIS8_SERVER:-$TOOLS/redis-server/bin/redis-server}
-    export VALKEY_SERVER=${VALKEY_SERVER:-$TOOLS/valkey-server/bin/valkey-server}
+    use_peers
     mkdir -p target/peers/bin
     ln -sf "$(dirname "$VALKEY_SERVER")"/valkey-{server,cli,benchmark} target/peers/bin/
 }
 
-# Compares with the baseline for a debug or a release build. A prebuilt binary is judged by its path.
-check_instruction_counts() {
-    local build=release
-    if [[ ${PREBUILT:-$COREWHEEL} == */debug/* ]]; then build=debug; fi
-    apt_install valgrind
-    python3 ci/perf/request_instructions.py "$COREWHEEL" --baseline "$build"
-}
-
-# Sets up the machine, and sets COREWHEEL and SERVER to the binary under test: by default, the one in target/$PROFILE_DIR.
-prepare() {
-    command -v cargo >/dev/null || PATH=$HOME/.cargo/bin:$PATH
-    command -v cargo >/dev/null || die "cargo is required; install Rust first"
-    apt_install build-essential curl e2fsprogs libseccomp2 openssl pkg-config python3-venv shellcheck
-    install_peers
-    # These only pay off across builds. Local runs keep them, so that they share dependencies with a plain `cargo test`.
-    if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false; fi
-
-    PREBUILT=${COREWHEEL:-}
-    COREWHEEL=$PWD/target/$PROFILE_DIR/corewheel
-    if [ -n "$PREBUILT" ]; then
-        [ -x "$PREBUILT" ] || die "COREWHEEL=$PREBUILT is not an executable file"
-        # The checks expect the name `corewheel`, and a copy is not replaced by a later build.
-        COREWHEEL=$PWD/target/ci/bin/corewheel
-        install -C -D "$PREBUILT" "$COREWHEEL"
-    fi
-    export COREWHEEL SERVER="$COREWHEEL server"
-    echo "$(rustc --version), $(uname -sr), $(nproc) CPUs"
+use_peers() {
+    export REDIS7_SERVER=${REDIS7_SERVER:-/usr/bin/redis-server}
+    export REDIS8_SERVER=${REDIS8_SERVER:-$TOOLS/redis-server/bin/redis-server}
+    export VALKEY_SERVER=${VALKEY_SERVER:-$TOOLS/valkey-server/bin/valkey-server}
 }
 
 # Runs a cargo command with Clippy as the compiler of our crates. A separate `cargo clippy` would process every crate a second time.
+# No lint stops the build; the section `clippy` fails on each of them.
 with_clippy() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings "$@"
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--cap-lints=warn "$@"
 }
 
-sql_cargo() {
-    # It generates the bindings to PostgreSQL's parser.
-    apt_install libclang-dev
-    with_clippy cargo "$@" --locked --workspace --manifest-path sql/Cargo.toml
-}
-
-# Sets COREWHEEL_SQL to an unoptimized build of the SQL server, unless it already names a binary.
-build_sql() {
-    [ -n "${COREWHEEL_SQL:-}" ] || sql_cargo build --all-targets
-    export COREWHEEL_SQL=${COREWHEEL_SQL:-$PWD/sql/target/debug/corewheel-sql}
-}
-
-# Sets COREWHEEL_CONNECT to a release build of the connectors, unless it already names a binary.
-build_connect() {
-    [ -n "${COREWHEEL_CONNECT:-}" ] || cargo build --release --locked --manifest-path connect/Cargo.toml
-    export COREWHEEL_CONNECT=${COREWHEEL_CONNECT:-$PWD/connect/target/release/corewheel-connect}
+# build_release COMMIT WORKSPACE...: builds the programs of an earlier release from the Git history, into target/releases/COMMIT.
+# They are unoptimized, which builds faster.
+build_release() {
+    local workspace programs=$PWD/target/releases/$1
+    local source=$programs.source
+    [ ! -d "$programs" ] || return 0
+    mkdir -p "$source/programs"
+    git archive "$1" | tar -x -C "$source"
+    for workspace in "${@:2}"; do
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+            cargo build --locked --bin 'corewheel*' --manifest-path "$source/$workspace/Cargo.toml" --target-dir "$source/target"
+    done
+    cp "$source"/target/debug/corewheel* "$source/programs"
+    mv "$source/programs" "$programs"
+    rm -rf "$source"
 }

@@ -169,7 +169,7 @@ def expiry(bench):
         with server.client() as client:
             before = int(resp.info(client, "stats")["expired_keys"])
         seconds = (left_ms + spread_ms) / 1000 + 1.5
-        program = os.path.join(ROOT, "target", "release", "corewheel")
+        program = os.environ.get("COREWHEEL") or os.path.join(ROOT, "target", "release", "corewheel")
         load = subprocess.Popen([program, "bench", "--port", str(server.port), "--rate", str(int(most / 2)), "--duration", f"{int(seconds)}s", "--connections", "50",
                                  "--keys", "100000", "--key-prefix", "load:", "--mix", "get=1", "--spin", "0"] if os.access(program, os.X_OK) else
                                 ["redis-benchmark", "-p", str(server.port), "-c", "2", "-n", "100000000", "-t", "ping_mbulk", "-q"],

@@ -126,7 +126,7 @@ def main():
     parser.add_argument("--reference", default="redis-server")
     parser.add_argument("--floor", help="benches' example of this name, to be measured as well")
     parser.add_argument("--generator", choices=GENERATORS, default="redis-benchmark", help="what sends the commands")
-    parser.add_argument("--only", nargs="+", metavar="COMMAND", help="only these rows")
+    parser.add_argument("--only", nargs="+", choices=[name for name, *_ in TESTS], metavar="COMMAND", help="only these rows")
     parser.add_argument("--operations", type=int, default=1_000_000)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)

@@ -16,7 +16,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
@@ -25,6 +24,7 @@ from judge import resp
 from judge.load import fill
 from judge.report import Report, mib
 from judge.server import Server
+from judge.threads import CheckedThread
 
 VALUES = 4096
 LOADING_SECONDS_MAX = 300
@@ -181,7 +181,7 @@ class Saver:
         self.server, self.count, self.over = server, 0, False
 
     def __enter__(self):
-        self.thread = threading.Thread(target=self.run)
+        self.thread = CheckedThread(target=self.run)
         self.thread.start()
         return self
 

@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.etcd import Etcd, reference, replicated, standalone
-from judge.replica_set import LOOPBACK
+from judge.replica_set import LOOPBACK, use_default_elections
 from judge.server import status_bytes
 
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
@@ -189,4 +189,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

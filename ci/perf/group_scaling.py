@@ -20,9 +20,9 @@ from judge.valgrind import limit_mappings
 
 
 def build() -> str:
-    command = ["cargo", "test", "--release", "--test", "replica_set", "--no-run", "--message-format=json"]
+    command = ["cargo", "test", "--release", "--test", "simulator", "--no-run", "--message-format=json"]
     messages = map(json.loads, subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout.splitlines())
-    return str(next(each["executable"] for each in messages if each.get("executable") and each["target"]["name"] == "replica_set"))
+    return str(next(each["executable"] for each in messages if each.get("executable") and each["target"]["name"] == "simulator"))
 
 
 def measure(simulator: str, groups: int, rate: int) -> tuple[float, int, float]:

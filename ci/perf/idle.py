@@ -13,7 +13,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.replica_set import ReplicaSet
+from judge.replica_set import ReplicaSet, use_default_elections
 
 PERCENT_MAX = 0.5
 SETTLE_S = 6
@@ -49,4 +49,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

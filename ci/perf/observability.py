@@ -26,6 +26,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from judge.report import Report
 from judge.server import Server
+from judge.threads import CheckedThread
 
 OFF = {"latency-tracking": "no", "slowlog-log-slower-than": "-1", "latency-monitor-threshold": "0", "hotkeys-sample": "0"}
 ON = {"latency-tracking": "yes", "slowlog-log-slower-than": "10000", "latency-monitor-threshold": "100", "hotkeys-sample": "64",
@@ -74,7 +75,7 @@ def by_time(options, folder, collector, report):
         for server in (off, on):
             load(server.port, 100_000, "SET", "key:__rand_int__", "x" * 64)
         stop = threading.Event()
-        scraper = threading.Thread(target=scrape, args=(on.port, stop))
+        scraper = CheckedThread(target=scrape, args=(on.port, stop))
         scraper.start()
         try:
             costs = [(seconds(off, options.requests), seconds(on, options.requests)) for _ in range(options.rounds)]

@@ -16,7 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.regions import behind_relays, link_ratios
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
 
 ROUND_TRIPS_MAX = 1.2
 
@@ -60,4 +60,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

@@ -24,7 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.load import fill
-from judge.replica_set import Node, Refused, ReplicaSet, reserve_ports, wait_for
+from judge.replica_set import Node, Refused, ReplicaSet, reserve_ports, use_default_elections, wait_for
 from judge.server import Server, status_bytes
 
 CPUS = sorted(os.sched_getaffinity(0))
@@ -165,4 +165,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

@@ -155,7 +155,7 @@ def measure(binary: str, baseline: dict[str, int], extra: list[str]) -> dict[str
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("--baseline", choices=["debug", "release"], help=f"the counts in {BASELINE.name} to compare with")
+    parser.add_argument("--baseline", choices=["debug", "release", "dist"], help=f"the counts in {BASELINE.name} to compare with")
     parser.add_argument("--update", action="store_true", help="replace that baseline")
     parser.add_argument("--flags", default="", help="further flags for the server")
     args = parser.parse_args()

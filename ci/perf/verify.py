@@ -16,7 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.load import fill
-from judge.replica_set import Node, ReplicaSet
+from judge.replica_set import Node, ReplicaSet, use_default_elections
 
 PAUSE_MS_MAX = 100
 
@@ -58,4 +58,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

@@ -46,6 +46,7 @@ class OneNode(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         cls.node = cls.enterClassContext(ReplicaSet(os.environ["COREWHEEL"], 1, flags=["--peer-stall-ms", "600000"])).leader()
+        wait_for("the gateway", lambda: cls.node.http("GET", "/readyz")[0] == 200)
 
     def setUp(self) -> None:
         self.call = self.node.call

@@ -11,7 +11,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.rcp import SWITCH, Rcp, RcpError, frame, operation, replicated, request, wait_ready
-from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.replica_set import Node, ReplicaSet, use_default_elections, wait_for
 
 WRITERS = 3
 # A timeout that fired twice would flip the switch back.
@@ -111,4 +111,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    use_default_elections()
     main()

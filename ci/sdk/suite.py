@@ -1,4 +1,4 @@
-"""Runs the SDKs' tests and examples against a replica set. ci/sdk/run starts it in the directory where the packages are installed."""
+"""Runs the SDKs' tests and examples against a replica set. Start it in the directory that ci/sdk/install fills."""
 
 import contextlib
 import http.server

@@ -7,8 +7,6 @@ Exactly the tests in redis_py_failures.txt must fail. This file is also the pyte
 # mypy: disable-error-code="import-not-found"
 
 import os
-import re
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -19,9 +17,13 @@ CI = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(CI))
 from conformance.suites import sources
 from e2e.coordination import server
+from judge import known_failures, suite_output
+from judge.known_failures import Run
 
 VERSION = "8.2.1"
 SHA256 = "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7"
+TIMEOUT_S = 900
+PROTOCOL_OPTIONS = {"RESP2": ["--protocol", "2"], "RESP3": []}
 
 
 def pytest_collection(session: Any) -> None:
@@ -38,32 +40,23 @@ def pytest_runtest_setup(item: Any) -> None:
             client.execute_command("FT.DROPINDEX", index)
 
 
-def run(folder: Path, options: str) -> dict[str, set[str]]:
-    """The names of the tests by their outcome."""
+def run(folder: Path, options: list[str]) -> Run:
     with server() as target:
         url = f"redis://127.0.0.1:{target.port}/0"
         command = [sys.executable, "-m", "pytest", "tests/test_search.py", "--redis-url", url, "--redis-mod-url", url]
-        command += f"{options} -p search.redis_py_suite -p no:cacheprovider -o filterwarnings=ignore -v --tb line -r f --color no".split()
-        env = {**os.environ, "PYTHONPATH": str(CI), "COLUMNS": "300"}
-        output = subprocess.run([*command, "-m", "not onlycluster"], cwd=folder, env=env, capture_output=True, text=True, timeout=900)
-    print(output.stdout[output.stdout.find("short test summary") :], output.stderr)
-    outcomes: dict[str, set[str]] = {"PASSED": set(), "FAILED": set(), "ERROR": set(), "SKIPPED": set()}
-    for name, outcome in re.findall(rf"^\S+::test_(\w+).*? ({'|'.join(outcomes)})\b", output.stdout, re.MULTILINE):
-        outcomes[outcome].add(name)
-    return outcomes
+        command += ["-p", "search.redis_py_suite", "-p", "no:cacheprovider", "-o", "filterwarnings=ignore", "-m", "not onlycluster"]
+        command += [*options, *suite_output.PYTEST_OPTIONS]
+        env = os.environ | {"PYTHONPATH": str(CI)}
+        return suite_output.parse_pytest(suite_output.capture(command, folder, env, TIMEOUT_S))
 
 
 def main() -> None:
     folder = Path(sys.argv[1], f"redis-{VERSION}")
     if not folder.is_dir():
         sources.from_pypi("redis", VERSION, SHA256, sys.argv[1])
-    lines = Path(__file__).with_name("redis_py_failures.txt").read_text().splitlines()
-    expected = {name for line in lines for name in line.partition("#")[0].split()}
-    # The default is RESP3.
-    for options in ("--protocol 2", ""):
-        outcomes = run(folder, options)
-        failed = outcomes["FAILED"] | outcomes["ERROR"]
-        assert outcomes["PASSED"] and failed == expected, f"failed: {sorted(failed - expected)}; did not: {sorted(expected - failed)}"
+    known = known_failures.load(Path(__file__).with_name("redis_py_failures.txt"))
+    verdicts = [known_failures.check(protocol, run(folder, options), known) for protocol, options in PROTOCOL_OPTIONS.items()]
+    sys.exit(0 if all(verdicts) else 1)
 
 
 if __name__ == "__main__":

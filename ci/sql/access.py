@@ -206,6 +206,14 @@ class Access(unittest.TestCase):
         ) as server:
             wait_for("the build command", lambda: "cargo build --release --manifest-path sql/Cargo.toml" in server.log())
 
+    def test_the_banner_has_the_port_of_a_program_that_starts_slowly(self) -> None:
+        slow = Path(self.folder, "slow")
+        slow.write_text(f"#!/bin/sh\nsleep 5\nexec '{os.environ['COREWHEEL_SQL']}'\n")
+        slow.chmod(0o700)
+        with Server([os.environ["COREWHEEL"], "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": str(slow)}) as server:
+            wait_for("the banner", lambda: "\n  memory " in server.log())
+            self.assertRegex(server.log(), r"\n  sql +127\.0\.0\.1:\d+")
+
 
 if __name__ == "__main__":
     unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])

@@ -143,3 +143,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    print("ok")

@@ -50,7 +50,7 @@ ENDLESS = "select count(*) from sale a, sale b, sale c where a.id + b.id + c.id 
 TOTAL = "select sum(id) from sale"
 
 
-class Queries(unittest.TestCase):
+class ThreeGroups(unittest.TestCase):
     cluster: ShardedCluster
     endpoints: list[Endpoint]
 
@@ -81,6 +81,8 @@ class Queries(unittest.TestCase):
         """The bytes that workers send for a query."""
         return sum(node.get("Bytes Sent", 0) for node in explain(self.db, sql, analyze=True))
 
+
+class Queries(ThreeGroups):
     def test_answers_and_stages(self) -> None:
         self.db.execute("set enable_nestloop = off")
         for sql, exchanges, rows in QUERIES:
@@ -115,21 +117,6 @@ class Queries(unittest.TestCase):
         self.db.execute("set enable_cardinality_feedback = off")
         plans = [explain(self.db, f"select distinct {name} from customer") for name in ("nation", "code")]
         self.assertEqual([plan[0]["Plan Rows"] for plan in plans], [6, 50])
-
-    @unittest.skipIf("--quick" in sys.argv, "ci/full runs it")
-    def test_a_node_at_its_task_limit_fails_no_query(self) -> None:
-        joins = " ".join(f"left join nation n{number} on n{number}.id = s.id % 5" for number in range(14))
-        sql = f"select s.id || repeat('x', 500) from sale s {joins}, generate_series(1, 10000)"
-        expected = outcome(self.db, TOTAL)
-        with contextlib.ExitStack() as stalled:
-            # Results that nobody reads keep their tasks: 17 times 15 on the first group, and one more.
-            for query in [sql] * 17 + [sql.replace(joins, "")]:
-                greedy = stalled.enter_context(contextlib.closing(self.connect()))
-                greedy.execute("set enable_nestloop = off")
-                greedy.pgconn.send_query(query.encode())
-            wait_for("the tasks", lambda: self.metric("tasks")[0] == 256)
-            self.assertEqual(outcome(self.db, TOTAL), expected)
-            self.assertIn("256 tasks", str(explain(self.db, TOTAL, analyze=True)))
 
     def test_pruned_partitions_need_no_worker(self) -> None:
         keys = ", ".join(str(key) for (key,) in outcome(self.db, "select id from customer_2 limit 3"))
@@ -191,5 +178,24 @@ class Queries(unittest.TestCase):
         wait_for("the tasks to end", lambda: not any(self.metric("tasks")))
 
 
+class TaskLimit(ThreeGroups):
+    """Too slow for --quick."""
+
+    def test_a_node_at_its_task_limit_fails_no_query(self) -> None:
+        joins = " ".join(f"left join nation n{number} on n{number}.id = s.id % 5" for number in range(14))
+        sql = f"select s.id || repeat('x', 500) from sale s {joins}, generate_series(1, 10000)"
+        expected = outcome(self.db, TOTAL)
+        with contextlib.ExitStack() as stalled:
+            # Results that nobody reads keep their tasks: 17 times 15 on the first group, and one more.
+            for query in [sql] * 17 + [sql.replace(joins, "")]:
+                greedy = stalled.enter_context(contextlib.closing(self.connect()))
+                greedy.execute("set enable_nestloop = off")
+                greedy.pgconn.send_query(query.encode())
+            wait_for("the tasks", lambda: self.metric("tasks")[0] == 256)
+            self.assertEqual(outcome(self.db, TOTAL), expected)
+            self.assertIn("256 tasks", str(explain(self.db, TOTAL, analyze=True)))
+
+
 if __name__ == "__main__":
-    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
+    selection = "Queries" if "--quick" in sys.argv else None
+    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"], defaultTest=selection)

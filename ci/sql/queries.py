@@ -184,3 +184,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    print("ok")

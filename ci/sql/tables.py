@@ -160,6 +160,13 @@ class Tables(unittest.TestCase):
             with self.subTest(sql):
                 self.assertIn(expected, str(outcome(connection, f"EXPLAIN {sql}")))
 
+    def test_one_statement_can_alter_the_column_that_it_adds(self) -> None:
+        """PostgreSQL refuses this."""
+        session, _ = self.database("added")["admin"]
+        session.execute("CREATE TABLE t (k int, v text); INSERT INTO t VALUES (1, 'old')")
+        session.execute("ALTER TABLE t DROP v, ADD v int DEFAULT 7, ALTER v DROP DEFAULT; INSERT INTO t VALUES (2)")
+        self.assertEqual(session.execute("SELECT * FROM t ORDER BY k").fetchall(), [(1, 7), (2, None)])
+
     def test_startup_options(self) -> None:
         options = r"-c search_path=a,\ b --lock-timeout=2s -capp.name=x"
         sessions = {"admin": [self.enterContext(endpoint.connect(options=options)) for endpoint in (self.ours, self.reference)]}

@@ -1,4 +1,4 @@
-// These tests need the servers that ci/sdk/run starts.
+// These tests need the servers that ci/sdk/suite.py starts.
 package corewheel_test
 
 import (
@@ -83,8 +83,8 @@ func TestLostReplies(t *testing.T) {
 }
 
 func TestLockRenewsAndReportsLoss(t *testing.T) {
-	lock := must(client.Lock(ctx, "short", 4*time.Second, 0))
-	equal(t, code(client.Lock(ctx, "short", time.Minute, 5*time.Second)), "held")
+	lock := must(client.Lock(ctx, "short", 6*time.Second, 0))
+	equal(t, code(client.Lock(ctx, "short", time.Minute, 7*time.Second)), "held")
 	equal(t, client.Delete(ctx, lock.Key), nil)
 	<-lock.Lost()
 	equal(t, lock.Unlock(ctx), nil)

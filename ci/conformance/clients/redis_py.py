@@ -118,7 +118,7 @@ def keys_and_expiry(r):
     at = int(time.time()) + 200
     assert r.pexpire("k5", 100_000) and r.expireat("k5", at) and r.expiretime("k5") == at
     assert r.pexpireat("k5", 4_000_000_000_123) and r.pexpiretime("k5") == 4_000_000_000_123 and r.expiretime("k5") == 4_000_000_000
-    assert not r.expire("k5", 5, nx=True) and not r.expire("k5", 9_000_000_000, lt=True) and r.expire("k5", 5, lt=True)
+    assert not r.expire("k5", 500, nx=True) and not r.expire("k5", 9_000_000_000, lt=True) and r.expire("k5", 500, lt=True)
     assert r.expire("k5", -1) and r.exists("k5") == 0
     assert r.object("encoding", "k6") == b"int" and r.object("refcount", "k6") >= 1
     assert r.flushdb() and r.dbsize() == 0 and r.flushall(asynchronous=True)
@@ -366,7 +366,7 @@ def main():
     skipped = set(os.environ.get("SKIP", "").split(","))
     failed = 0
     for protocol in (2, 3):
-        r = redis.Redis(port=PORT, protocol=protocol)
+        r = redis.Redis(port=PORT, protocol=protocol, socket_timeout=SECONDS_MAX)
         for function in CHECKS:
             if function.__name__ in skipped:
                 print(f"SKIP redis-py-{function.__name__}: named in $SKIP")
@@ -379,7 +379,7 @@ def main():
                 line = cause.__traceback__.tb_next
                 print(f"FAIL  redis-py RESP{protocol} {function.__name__}, line {line.tb_lineno if line else '?'}: {type(cause).__name__} {cause}")
                 r.close()
-                r = redis.Redis(port=PORT, protocol=protocol)
+                r = redis.Redis(port=PORT, protocol=protocol, socket_timeout=SECONDS_MAX)
         r.close()
     print(f"redis-py {redis.__version__}: {2 * len(CHECKS) - failed} of {2 * len(CHECKS)} checks hold")
     return 1 if failed else 0

@@ -6,24 +6,25 @@
     python3 ci/conformance/suites/compare.py --markdown results.md
 
 A test counts if redis-server 7 passes it and a server that answers `-ERR` to everything does not. What counts is remembered under
-`target/conformance/suites`, so that both are asked once. `exclusions.txt` names what is not expected, with its reason; every
-other miss fails the run. Suites are fetched when they run, and never kept here.
+`target/conformance/suites`, so that both are asked once. Exactly the tests in `known_failures/SUITE.txt` must fail, and every
+area must run to its end. Suites are fetched when they run, and never kept here.
 """
 
 import argparse
 import collections
 import concurrent.futures
 import contextlib
-import fnmatch
 import json
 import os
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
 
 from conformance.suites import programs, redis_py, redis_py_json, silence, tcl, tcl_own
+from judge import known_failures
 from judge.server import Server
 
 SUITES = {"tcl": tcl, "tcl_own": tcl_own, "redis_py": redis_py, "redis_py_json": redis_py_json, "programs": programs}
@@ -32,7 +33,7 @@ HOME = os.path.abspath(os.path.join(HERE, "../../../target/conformance/suites"))
 
 STARTING = threading.Lock()
 
-Row = collections.namedtuple("Row", "suite area counted passed excluded misses")
+Row = collections.namedtuple("Row", "suite area counted passed excluded")
 
 
 def counted(name, suite, folder, area, reference):
@@ -46,18 +47,20 @@ def counted(name, suite, folder, area, reference):
     if area not in known:
         if starts_servers(suite):
             found = suite.run(folder, reference, area)
-            passed = passes(found)
+            passed = found.passed
         elif not getattr(suite, "HAS_REFERENCE", True):
             with silence.Server(is_redis8=True) as server:
                 found = suite.run(folder, server.port, area)
-            passed = set(found) - passes(found)
+            passed = set(found.failed)
         else:
             with Server(reference) as server:
                 found = suite.run(folder, server.port, area)
             with silence.Server() as server:
-                passed = passes(found) - passes(suite.run(folder, server.port, area))
+                passed = found.passed - suite.run(folder, server.port, area).passed
+        if found.interruption:
+            sys.exit(f"{name} {area}: the reference run ended early: {found.interruption}")
         if not passed:
-            sys.exit(f"{name} {area}: the reference itself passes nothing: {next(filter(None, found.values()), 'nothing failed')}")
+            sys.exit(f"{name} {area}: the reference itself passes nothing: {next(iter(found.failed.values()), 'nothing failed')}")
         known[area] = sorted(passed)
         with open(path, "w", encoding="utf-8") as file:
             json.dump(known, file, indent=1)
@@ -69,46 +72,32 @@ def starts_servers(suite):
     return getattr(suite, "STARTS_SERVERS", False)
 
 
-def passes(found):
-    return {test for test, why in found.items() if why is None}
+def known_failures_by_area(name):
+    """Reads a suite's list, whose entries are `AREA: TEST`. A suite without a list has no known failures."""
+    path = Path(HERE, "known_failures", f"{name}.txt")
+    by_area = {area: set() for area in SUITES[name].AREAS}
+    for entry in known_failures.load(path) if path.exists() else ():
+        area, _, test = entry.partition(": ")
+        if area not in by_area:
+            sys.exit(f"{path}: unknown area in {entry!r}")
+        by_area[area].add(test)
+    return by_area
 
 
-def exclusions():
-    """(suite, area, test, reason) as patterns."""
-    with open(os.path.join(HERE, "exclusions.txt"), encoding="utf-8") as file:
-        lines = [line.strip() for line in file if line.strip() and not line.startswith("#")]
-    return [tuple(part.strip() for part in line.split(" | ", 3)) for line in lines]
-
-
-def is_excluded(rules, name, area, test):
-    return any(fnmatch.fnmatchcase(name, suite) and fnmatch.fnmatchcase(area, where) and test_matches(which, test) for suite, where, which, _ in rules)
-
-
-def test_matches(pattern, test):
-    """Stars stand for anything; brackets, which names of tests are full of, for themselves."""
-    return fnmatch.fnmatchcase(test, pattern.replace("[", "[[]"))
-
-
-def judge(name, area, folder, options, rules):
+def judge(name, area, folder, options):
     suite = SUITES[name]
     tests = counted(name, suite, folder, area, options.reference)
-    ended, log = False, ""
     if starts_servers(suite):
         cores = f" --cores {options.cores}" if options.cores and "redis-server" not in options.server else ""
         words = options.server.split()
         found = suite.run(folder, " ".join([os.path.abspath(words[0]) if "/" in words[0] else words[0], *words[1:]]) + cores, area)
     else:
-        found, ended, log = run_with_server(suite, folder, area, options)
-    misses = [(test, found.get(test, "it did not run")) for test in tests if found.get(test, "it did not run") is not None]
-    if ended:
-        misses.append(("the server ended", log))
-    excluded = [test for test, _ in misses if is_excluded(rules, name, area, test)]
-    return Row(name, area, len(tests), len(tests) - sum(test in tests for test, _ in misses), len(excluded),
-               [(test, why) for test, why in misses if test not in excluded])
+        found = run_with_server(suite, folder, area, options)
+    return found.restricted_to(tests)
 
 
 def run_with_server(suite, folder, area, options):
-    """What a suite finds, whether the server ended meanwhile, and its last words then."""
+    """Runs an area on a new server, which must survive it."""
     with contextlib.ExitStack() as stack:
         # One after the other, so that no two find the same port free.
         with STARTING:
@@ -116,17 +105,18 @@ def run_with_server(suite, folder, area, options):
             files = ["--dir", stack.enter_context(tempfile.TemporaryDirectory()), "--durability", "none"]
             server = stack.enter_context(Server(options.server, cores=options.cores, extra=[] if "redis-server" in options.server else files))
         found = suite.run(folder, server.port, area)
-        ended = not server.alive()
-        return found, ended, server.log()[-2000:] if ended else ""
+        if not server.alive():
+            found.interruption = f"the server exited:\n{server.log()}"
+        return found
 
 
 def table(rows):
     """Counts by area, in the form that the documentation shows."""
-    lines = ["| suite | area | counted | pass | not expected |", "| --- | --- | ---: | ---: | ---: |"]
+    lines = ["| suite | area | counted | pass | known failures |", "| --- | --- | ---: | ---: | ---: |"]
     lines += [f"| {row.suite} | {row.area} | {row.counted} | {row.passed} | {row.excluded} |" for row in rows if row.counted]
     for suite in dict.fromkeys(row.suite for row in rows):
         counts = [sum(getattr(row, what) for row in rows if row.suite == suite) for what in ("counted", "passed", "excluded")]
-        lines.append(f"| **{suite}** | **all, {100 * counts[1] / max(counts[0], 1):.1f} %** | **{counts[0]}** | **{counts[1]}** | **{counts[2]}** |")
+        lines.append(f"| **{suite}** | **all** | **{counts[0]}** | **{counts[1]}** | **{counts[2]}** |")
     return "\n".join(lines)
 
 
@@ -143,9 +133,11 @@ def main():
     options = parser.parse_args()
 
     os.makedirs(HOME, exist_ok=True)
-    rules, rows = exclusions(), []
+    rows = []
+    failed_areas = 0
     for name in options.suites or SUITES:
         suite = SUITES[name]
+        known = known_failures_by_area(name)
         os.makedirs(os.path.join(HOME, name), exist_ok=True)
         folder = suite.fetch(os.path.join(HOME, name))
         areas = [area for area in suite.AREAS if area.startswith(tuple(options.only.split(",")))]
@@ -156,11 +148,10 @@ def main():
             continue
         # Those that start servers keep their files in one place, and each removes at its start what it finds there.
         with concurrent.futures.ThreadPoolExecutor(1 if starts_servers(suite) else options.jobs) as pool:
-            for row in pool.map(lambda area: judge(name, area, folder, options, rules), areas):
-                rows.append(row)
-                print(f"{name} {row.area}: {row.passed} of {row.counted}" + (f", {row.excluded} not expected" if row.excluded else ""), flush=True)
-                for test, why in row.misses:
-                    print(f"    {test}\n        {why}", flush=True)
+            for area, run in zip(areas, pool.map(lambda area: judge(name, area, folder, options), areas)):
+                rows.append(Row(name, area, len(run.passed) + len(run.failed), len(run.passed), len(known[area])))
+                if not known_failures.check(f"{name} {area}", run, known[area]):
+                    failed_areas += 1
     if not rows and not options.calibrate:
         sys.exit(f"no area matches --only {options.only}")
     if rows:
@@ -168,15 +159,14 @@ def main():
     if options.markdown and rows:
         with open(options.markdown, "w", encoding="utf-8") as file:
             file.write(f"{PREFACE}\n{table(rows)}\n")
-    misses = sum(len(row.misses) for row in rows)
-    print(f"suites: {misses} misses that nobody expects")
-    return 1 if misses else 0
+    print(f"suites: {failed_areas} of {len(rows)} areas failed")
+    return 1 if failed_areas else 0
 
 
 PREFACE = """# What suites of others say
 
 Tests that redis-server 7.0.15 passes and a server that answers `-ERR` to everything does not, by area. `ci/conformance/suites/compare.py`
-fetches the suites and runs them; `exclusions.txt` beside it gives the reason for each test that is not expected to pass.
+fetches the suites and runs them; `known_failures/` beside it gives the reason for each test that is not expected to pass.
 """
 
 if __name__ == "__main__":

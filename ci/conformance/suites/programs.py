@@ -9,6 +9,9 @@ import shutil
 import subprocess
 import sys
 
+from judge import suite_output
+from judge.known_failures import Run
+
 VERSION = 1
 SECONDS_MAX = 90
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "programs")
@@ -43,9 +46,11 @@ def run(folder, port, area):
     """What the program tried: by name whether it went well, and if not why."""
     command = AREAS[area].replace("python ", "venv/bin/python ").split()
     env = {**os.environ, "PORT": str(port)}
-    try:
-        output = subprocess.run(command, cwd=folder, env=env, capture_output=True, timeout=SECONDS_MAX).stdout
-    except subprocess.TimeoutExpired as late:
-        output = late.stdout or b""
-    lines = re.findall(r"^(ok|not ok) ([^:\n]+)(?:: (.*))?$", output.decode(errors="replace"), re.MULTILINE)
-    return {name: None if kind == "ok" else why or "failed" for kind, name, why in lines}
+    output = suite_output.capture(command, folder, env, SECONDS_MAX)
+    found = Run(interruption=None if output.status == 0 else output.describe_end())
+    for kind, name, why in re.findall(r"^(ok|not ok) ([^:\n]+)(?:: (.*))?$", output.text, re.MULTILINE):
+        if kind == "ok":
+            found.record_pass(name)
+        else:
+            found.record_failure(name, why)
+    return found

@@ -4,11 +4,11 @@ Its files are the areas. Left out are those that need a Redis newer than the ref
 """
 
 import os
-import re
 import subprocess
 import sys
 
 from conformance.suites import sources
+from judge import suite_output
 
 VERSION = "5.0.8"
 SHA256 = "0c5b10d387568dfe0698c6fad6615750c24170e548ca2deac10c649d463e9870"
@@ -42,15 +42,6 @@ def run(folder, port, area, selection=("-m", "not redismod and not ssl and not o
     """The tests of one file: by name whether it passed, and if not why. Those that are skipped are not there."""
     file, protocol = area.rsplit(" RESP", 1)
     command = [os.path.join(os.path.dirname(folder), "venv/bin/python"), "-m", "pytest", f"tests/{file}.py", "--redis-url", f"redis://127.0.0.1:{port}/9",
-               "--protocol", protocol, "-v", "--timeout", "10", *selection, "-o", "asyncio_mode=auto",
-               "-p", "no:cacheprovider", "-W", "ignore", "--tb", "no", "-r", "fE", "--color", "no"]
-    env = {**os.environ, "COLUMNS": "300"}
-    try:
-        output = subprocess.run(command, cwd=folder, env=env, capture_output=True, timeout=SECONDS_MAX).stdout
-    except subprocess.TimeoutExpired as late:
-        # Some of its tests wait for an answer for ever. What ran before them counts.
-        output = late.stdout or b""
-    text = output.decode(errors="replace")
-    why = dict(re.findall(r"^(?:FAILED|ERROR) \S+?::(\S+) - (.*)$", text, re.MULTILINE))
-    found = re.findall(r"^\S+?::(.+?) (PASSED|FAILED|ERROR)\b", text, re.MULTILINE)
-    return {name: None if result == "PASSED" else why.get(name, "failed") for name, result in found}
+               "--protocol", protocol, "--timeout", "10", *selection, "-o", "asyncio_mode=auto",
+               "-p", "no:cacheprovider", "-W", "ignore", *suite_output.PYTEST_OPTIONS]
+    return suite_output.parse_pytest(suite_output.capture(command, folder, os.environ, SECONDS_MAX))

@@ -4,11 +4,11 @@ Each of its units is an area and gets a server of its own. What the suite marks 
 """
 
 import os
-import re
 import shutil
 import subprocess
 
 from conformance.suites import sources
+from judge import suite_output
 
 VERSION = "7.0.15"
 SHA256 = "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982"
@@ -23,6 +23,15 @@ AREAS = ["unit/" + name for name in """
 
 # Of what a server needs beside the protocol: a replica, a file in the format of Redis, memory that is counted as Redis does.
 TAGS_LEFT_OUT = ["-needs:repl", "-slow", "-large-memory", "-cli"]
+
+# Left out on the reference too, so they do not count.
+LEFT_OUT = [
+    # These two expect a key to expire within a transaction or during SWAPDB. They fail with another database selected, which would
+    # block the rest of their unit.
+    "/blocked client.* key already expired",
+    # It passes only if an expiry cycle is slow. That depends on timing, so it cannot be a known failure.
+    "LATENCY of expire events are correctly collected",
+]
 
 # Changes to the suite, by file.
 NEWER_WORDS = {
@@ -70,28 +79,12 @@ def run(folder, port, area):
     """The tests of one unit: by name whether it passed, and if not why."""
     # Below the ports that the kernel gives to outgoing connections: one of those in its place, and no test runs.
     flags = ["--host", "127.0.0.1", "--port", str(port), "--baseport", str(10000 + port % 9000)]
-    # Two excluded tests fail with another database selected, which would block the rest of their unit.
-    return play(folder, area, [*flags, "--skiptest", "/blocked client.* key already expired"], os.environ)
+    flags += [word for name in LEFT_OUT for word in ("--skiptest", name)]
+    return play(folder, area, flags, os.environ)
 
 
 def play(folder, area, flags, env, seconds_max=UNIT_SECONDS_MAX, tags_left_out=TAGS_LEFT_OUT):
     """The tests of one unit, with the suite's flags that say against what."""
     command = ["tclsh", "tests/test_helper.tcl", *flags, "--durable", "--ignore-encoding", "--single", area, "--timeout", str(seconds_max),
                "--tags", " ".join(tags_left_out)]
-    try:
-        done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, errors="replace", timeout=seconds_max + 20)
-        output, said = done.stdout, done.stderr
-    except subprocess.TimeoutExpired as late:
-        output, said = (late.stdout or b"").decode(errors="replace"), f"it took more than {seconds_max} s"
-    found = results(re.sub(r"\x1b\[[0-9;]*m", "", output))
-    # Without its last words, a suite that cannot run here would look like one in which nothing counts.
-    return found or {"no test ended": " / ".join((output + said).strip().splitlines()[-12:])[:1500]}
-
-
-def results(output):
-    found = {}
-    for match in re.finditer(r"^\[(ok|err)\]: (.*?)(?: \(\d+ ms\))?$((?:\n(?!\[|Cleanup|Testing|===|Warning|\s*$).*)*)", output, re.MULTILINE):
-        kind, name, rest = match.groups()
-        name = re.sub(r" in tests/\S+\.tcl$", "", name)
-        found[name] = None if kind == "ok" else (rest.strip().splitlines() or ["failed"])[0][:300]
-    return found
+    return suite_output.parse_redis_tcl(suite_output.capture(command, folder, env, seconds_max + 20))

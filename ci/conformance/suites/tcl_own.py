@@ -6,6 +6,8 @@ the suite waits for.
 """
 
 import os
+import shutil
+import tempfile
 
 from conformance.suites import tcl
 
@@ -22,6 +24,14 @@ TAGS_LEFT_OUT = ["-needs:repl", "-slow", "-large-memory"]
 
 # These wait for ever for what a server that pauses who does not read never does: the units would not end.
 NEVER_ENDING = ["client evicted due to output buf", "/client total memory grows during .*"]
+
+# Left out on the reference too, so they do not count.
+LEFT_OUT = [
+    # These exist only for a server that uses jemalloc.
+    "/^Active defrag",
+    # It needs its whole pipeline to arrive in one read. That depends on timing, so it cannot be a known failure.
+    "/^No response for multi commands in pipeline",
+]
 
 # Of a unit that is played against a server from outside as well, only what is not for those: `ONLY_OWN` says so.
 ONLY_OWN = {
@@ -113,7 +123,11 @@ def run(folder, command, area):
     # Below the ports that the kernel gives to outgoing connections.
     first_port = 10000 + AREAS.index(area) * 300
     flags = ["--clients", "1", "--baseport", str(first_port), "--portcount", "150"]
+    flags += [word for name in LEFT_OUT for word in ("--skiptest", name)]
     if "redis-server" not in command:
         flags += [word for name in NEVER_ENDING for word in ("--skiptest", name)]
     env = {**os.environ, "SERVER_COMMAND": command, **({"ONLY_OWN": "yes"} if area in tcl.AREAS else {})}
-    return tcl.play(folder, area, flags, env, UNIT_SECONDS_MAX, TAGS_LEFT_OUT)
+    # The suite puts Unix sockets in its own folder, and their paths must be shorter than 108 bytes.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as short:
+        shutil.copytree(folder, short, symlinks=True, ignore=shutil.ignore_patterns("deps", "socket"), dirs_exist_ok=True)
+        return tcl.play(short, area, flags, env, UNIT_SECONDS_MAX, TAGS_LEFT_OUT)

@@ -8,6 +8,8 @@ import { launchBrowser, startServer } from "./harness.js";
 export const demo = await startServer("demo", "--keys", "3000");
 const browser = await launchBrowser();
 export const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });
+// This only guards against hanging. Other tests share the machine, so Playwright's 30 seconds are too short for a cluster's steps.
+page.setDefaultTimeout(120_000);
 export const dialog = page.getByRole("dialog").last();
 
 /** @type {string[]} */
@@ -17,14 +19,40 @@ page.on("console", (message) => /Content Security|Trusted|attribute/.test(messag
 afterEach(() => assert.deepEqual(errors.splice(0), []));
 after(() => Promise.all([browser.close(), demo.stop()]));
 
+// Records events that are too brief to poll for.
+await page.addInitScript(() => {
+  const observed = { url: location.href, notification: "" };
+  Object.assign(window, { observed });
+  addEventListener("hashchange", ({ newURL }) => (observed.url = newURL));
+  new MutationObserver(() => {
+    const message = document.querySelector(".notifications p");
+    if (message?.checkVisibility()) observed.notification = message.textContent;
+  }).observe(document, { childList: true, subtree: true });
+});
+
+/** `hashchange` fires some time after the URL has changed. Until then, a step would find the previous view. */
+export const waitForRoute = () => page.waitForFunction(() => Reflect.get(window, "observed").url === location.href);
+
+/** @param {import("playwright-core").Locator} control */
+async function activate(control) {
+  await control.click();
+  await waitForRoute();
+}
+
 /** @param {string} path */
-export const open = (path, server = demo) => page.goto(`${server.origin}/console/#${path}`);
+export async function open(path, server = demo) {
+  await page.goto(`${server.origin}/console/#${path}`);
+  await waitForRoute();
+}
+
+/** Waits until the latest notification is `text`, even if it has disappeared since. @param {string} text */
+export const seeNotification = (text) => page.waitForFunction((text) => Reflect.get(window, "observed").notification === text, text);
 /** @param {string | RegExp} text */
 export const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
 /** @param {string} name */
-export const click = (name, within = page.locator("body")) => within.getByRole("button", { name, exact: true }).first().click();
+export const click = (name, within = page.locator("body")) => activate(within.getByRole("button", { name, exact: true }).first());
 /** @param {string} name */
-export const follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
+export const follow = (name) => activate(page.getByRole("link", { name, exact: true }).first());
 /** @param {string} hasText */
 export const row = (hasText) => page.locator("tbody tr", { hasText }).last();
 
@@ -49,6 +77,7 @@ export async function act(name, values, within) {
 export async function enter(label, text) {
   await page.getByLabel(label, { exact: true }).fill(text);
   await page.keyboard.press("Enter");
+  await waitForRoute();
 }
 
 /** @param {string} name */

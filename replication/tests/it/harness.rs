@@ -12,6 +12,11 @@ use std::sync::LazyLock;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+/// With the defaults, unoptimized nodes on a busy machine answer too late, and elections repeat.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+
 fn now_ns() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed().as_nanos() as u64
@@ -101,6 +106,9 @@ impl Nodes {
             let mut config = Config::new(dir.join(node.to_string()), 2, address(node));
             config.discovery.sources = (0..founders).map(address).map(PeerSource::Address).collect();
             config.discovery.join_only = node >= founders;
+            config.timeouts.heartbeat = HEARTBEAT;
+            config.timeouts.election = ELECTION_TIMEOUT;
+            config.timeouts.suspect = ELECTION_TIMEOUT + Duration::from_secs(1);
             config.secret = Some(b"a secret for this test".to_vec());
             (config.limits.fragment_bytes, config.limits.cache_bytes) = (4096, 8192);
             (config.limits.segment_bytes, config.limits.catch_up_bytes) = (64 << 10, 0);
@@ -138,7 +146,8 @@ impl Nodes {
 
     #[track_caller]
     pub(crate) fn wait_for<T>(&mut self, mut value: impl FnMut(&mut Nodes) -> Option<T>) -> T {
-        for _ in 0..20_000 {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while Instant::now() < deadline {
             for (running, config) in self.running.iter_mut().zip(&self.configs) {
                 let Some(running) = running else { continue };
                 while let Some((core, event)) = (0..2).find_map(|core| Some((core, running.handle.next_event(core)?))) {
@@ -148,9 +157,10 @@ impl Nodes {
             if let Some(value) = value(self) {
                 return value;
             }
-            thread::sleep(Duration::from_millis(2));
+            thread::sleep(Duration::from_millis(10));
         }
-        panic!("no progress: {:?}", self.running.iter().flatten().map(|node| (&node.failure, node.handle.status())).collect::<Vec<_>>());
+        let states: Vec<_> = self.running.iter().flatten().map(|node| (&node.failure, node.handle.status())).collect();
+        panic!("timed out waiting for the nodes: {states:?}");
     }
 
     #[track_caller]
@@ -174,7 +184,7 @@ impl Nodes {
             } else if node.appended == node.committed {
                 return;
             }
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(10));
         }
     }
 

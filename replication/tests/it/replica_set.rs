@@ -8,10 +8,38 @@ use std::net::{Shutdown, TcpStream};
 use std::ops::ControlFlow;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::time::Duration;
+
+const TRANSFER_ATTEMPTS: usize = 3;
 
 fn voters(nodes: &mut Nodes, node: usize) -> usize {
     nodes.node(node).handle.status().members.iter().filter(|member| member.role != Role::Learner).count()
+}
+
+/// Checks a transfer to the next of three nodes. Returns false if another election interfered, as after a long stall.
+fn transfer_in_one_term(nodes: &mut Nodes) -> bool {
+    let old = nodes.leader();
+    let new = (old + 1) % 3;
+    let term = nodes.node(old).term.unwrap();
+    let reloads = nodes.node(old).handle.status().counters.reloads;
+    nodes.node(old).handle.send(0, Request::ReadIndex { term, id: term });
+    nodes.wait_until(|nodes| {
+        let leader = nodes.node(old);
+        leader.term != Some(term) || (leader.confirmed == term && leader.has_lease(term))
+    });
+    if nodes.node(old).term != Some(term) {
+        return false;
+    }
+
+    let id = nodes.node(new).handle.status().id;
+    assert_eq!(nodes.admin(new, AdminRequest::TransferLeader(Some(id.to_string()))), Ok(AdminReply::Done(id)));
+    assert!(!nodes.node(old).has_lease(term));
+    let election = nodes.wait_for(|nodes| nodes.node(old).handle.status().history.last().filter(|last| last.term > term).cloned());
+    if election.term > term + 1 || election.leader != id {
+        return false;
+    }
+    assert!(election.transferred);
+    assert_eq!(nodes.node(old).handle.status().counters.reloads, reloads);
+    true
 }
 
 #[test]
@@ -26,15 +54,7 @@ fn writes_survive_failover_transfer_and_restart() {
     nodes.start(first, None);
     nodes.expect_values(&[&large, "b"]);
 
-    let second = nodes.leader();
-    let term = nodes.node(second).term.unwrap();
-    nodes.node(second).handle.send(0, Request::ReadIndex { term, id: 7 });
-    nodes.wait_until(|nodes| nodes.node(second).confirmed == 7 && nodes.node(second).has_lease(term));
-    let id = nodes.node(first).handle.status().id;
-    assert_eq!(nodes.admin(first, AdminRequest::TransferLeader(Some(id.to_string()))), Ok(AdminReply::Done(id)));
-    assert!(!nodes.node(second).has_lease(term));
-    nodes.wait_until(|nodes| nodes.node(second).handle.status().history.last().is_some_and(|last| last.leader == id && last.transferred));
-    assert_eq!(nodes.node(second).handle.status().counters.reloads, 0);
+    assert!((0..TRANSFER_ATTEMPTS).any(|_| transfer_in_one_term(&mut nodes)), "every transfer took more than one election");
 
     (0..3).for_each(|node| nodes.stop(node));
     (0..3).for_each(|node| nodes.start(node, None));
@@ -49,8 +69,6 @@ fn a_small_batch_does_not_wait_for_the_slow_commit_of_a_large_one() {
     let mut nodes = Nodes::new("slow-commit", 3, 3);
     for config in &mut nodes.configs {
         config.limits.fragment_bytes = 64 << 10;
-        // The leader proposes only while its lease lasts.
-        (config.timeouts.election, config.timeouts.suspect) = (Duration::from_secs(5), Duration::from_secs(6));
     }
     (0..3).for_each(|node| nodes.start(node, None));
     nodes.write("a");

@@ -15,7 +15,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
 
-/** These tests need the servers that ci/sdk/run starts. */
+/** These tests need the servers that ci/sdk/suite.py starts. */
 final class ClientTest {
     private static final byte[] BINARY = {-1, 0};
     private static final Object CONTEXT =
@@ -84,8 +84,8 @@ final class ClientTest {
     }
 
     private static void lockRenewsAndReportsLoss() {
-        try (var lock = client.lock("short", ofSeconds(4), ZERO)) {
-            fails("held", () -> client.lock("short", ofSeconds(60), ofSeconds(5)));
+        try (var lock = client.lock("short", ofSeconds(6), ZERO)) {
+            fails("held", () -> client.lock("short", ofSeconds(60), ofSeconds(7)));
             equal(lock.lost().isDone(), false);
             client.delete(lock.key());
             lock.lost().thenRun(lock::close).join();

@@ -1,4 +1,4 @@
-"""What is specific to the asyncio API. test_client.py covers the shared logic. These tests need the servers that ci/sdk/run starts."""
+"""What is specific to the asyncio API. test_client.py covers the shared logic. These tests need the servers that ci/sdk/suite.py starts."""
 
 import asyncio
 import contextlib
@@ -141,16 +141,16 @@ class AsyncioTest(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual(await group.leader(), Leader("b", leadership.token))
 
     async def test_lock_renews_and_reports_loss(self) -> None:
-        async with self.client.lock("l", ttl_ms=4000) as lock:
+        async with self.client.lock("l", ttl_ms=6000) as lock:
             with self.fails("HELD"):
-                await self.client.lock("l", wait_ms=5000)
+                await self.client.lock("l", wait_ms=7000)
             self.assertFalse(lock.lost.is_set())
             await self.keys.delete(lock.key)
             await asyncio.wait_for(lock.lost.wait(), TIMEOUT_S)
 
     async def test_loss_is_reported_while_a_renewal_hangs(self) -> None:
         async with Client(URLS, timeout_ms=LONG_MS) as client:
-            lock = await client.lock("cut", ttl_ms=3000)
+            lock = await client.lock("cut", ttl_ms=6000)
             self.addCleanup(control, "heal")
             await asyncio.to_thread(control, "freeze")
             await asyncio.wait_for(lock.lost.wait(), TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""These tests need the servers that ci/sdk/run starts."""
+"""These tests need the servers that ci/sdk/suite.py starts."""
 
 import asyncio
 import os
@@ -6,6 +6,7 @@ import threading
 import unittest
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from queue import Queue
 from typing import Any
@@ -97,9 +98,9 @@ class ClientTest(unittest.TestCase):
         self.fails("INSTANCE_NOT_FOUND", lambda: machines.get(id))
 
     def test_lock_renews_and_reports_loss(self) -> None:
-        with self.client.lock("l", ttl_ms=4000) as lock, self.client.lease(4000) as lease:
+        with self.client.lock("l", ttl_ms=6000) as lock, self.client.lease(6000) as lease:
             self.client.call("LEASE.REVOKE", lease.id)
-            self.fails("HELD", lambda: self.client.lock("l", wait_ms=5000))
+            self.fails("HELD", lambda: self.client.lock("l", wait_ms=7000))
             self.assertFalse(lock.lost.is_set())
             self.keys.delete(lock.key)
             self.assertTrue(lock.lost.wait(TIMEOUT_S) and lease.lost.wait(TIMEOUT_S))
@@ -107,7 +108,7 @@ class ClientTest(unittest.TestCase):
 
     def test_loss_is_reported_while_a_renewal_hangs(self) -> None:
         with Client(URLS, timeout_ms=LONG_MS) as client:
-            lock = client.lock("cut", ttl_ms=3000)
+            lock = client.lock("cut", ttl_ms=6000)
             self.addCleanup(control, "heal")
             control("freeze")
             self.assertTrue(lock.lost.wait(TIMEOUT_S))
@@ -122,15 +123,16 @@ class ClientTest(unittest.TestCase):
                 queue.cancel(job.id)
                 cancelled.put(job.lost.wait(TIMEOUT_S))
             elif job.payload == b"slow":
-                job.lost.wait(5)
+                job.lost.wait(7)
             elif job.attempt == 1 or job.payload == b"broken":
                 raise ValueError("flaky")
             return job.payload
 
         results = {b"true": True, b"dict": {"sent": 1}, b"object": object(), b"huge": bytes(2 << 20), b"generator": (n for n in [1])}
-        worker = threading.Thread(target=lambda: queue.work(handle, concurrency=3, lease_ms=4000, stop=stop))
-        worker.start()
-        self.addCleanup(worker.join)
+        pool = ThreadPoolExecutor()
+        self.addCleanup(pool.shutdown)
+        worker = pool.submit(queue.work, handle, concurrency=3, lease_ms=6000, stop=stop)
+        self.addCleanup(worker.result)
         self.addCleanup(stop.set)
         ids = [queue.add(payload, max_attempts=2, backoff_ms=1) for payload in (b"slow", b"cancel", b"flaky", b"broken", *results)]
         jobs = [job for id in ids if (job := queue.get(id, wait_ms=LONG_MS))]

@@ -1,4 +1,4 @@
-//! These tests need the servers that ci/sdk/run starts, and must run one at a time.
+//! These tests need the servers that ci/sdk/suite.py starts, and must run one at a time.
 
 use std::io::{Read, Write as _};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use corewheel::*;
 use tokio::time::{sleep, timeout};
 
 const LONG: Duration = Duration::from_secs(120);
-const SHORT: Duration = Duration::from_secs(4);
+const SHORT: Duration = Duration::from_secs(6);
 const DOOR: &str = "states: [a, b]\ninitial: a\ntransitions: [{from: [a, b], event: GO, to: b}]";
 
 fn env(name: &str) -> String {

@@ -31,8 +31,10 @@ test("administration", async () => {
   await see("Permission denied");
   await open("/data?key=product:1001&prefix=product");
   await see("Keyboard");
+  // A request that is still in flight can bring up the login form first, which removes this button.
+  const refresh = await page.getByRole("button", { name: "Refresh" }).first().elementHandle();
   await demo.call("ACL", "DELTOKEN", "reader", "laptop");
-  await click("Refresh");
+  await refresh?.evaluate((button) => button.dispatchEvent(new MouseEvent("click")));
   await see("Password or token");
   await page.reload();
 });
@@ -105,6 +107,11 @@ test("login over TLS, and a server restart", async (context) => {
   await see("invalid username-password");
   await audit("login");
   await enter("Password or token", "secret");
+  await see("--bind");
+  // Pages are preloaded after a delay. Without its code, Data would show only a placeholder during the outage.
+  await follow("Data");
+  await see("No keys");
+  await open("/admin?filter=bind", { ...server, origin: `https://127.0.0.1:${port}` });
   await see("--bind");
   await server.stop();
   await follow("Data");

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { act, audit, click, demo, dialog, enter, follow, open, page, row, see, submit } from "../session.js";
+import { act, audit, click, demo, dialog, enter, follow, open, page, row, see, seeNotification, submit } from "../session.js";
 
 const FILL = "for i = 1, ARGV[2] do redis.call('SET', string.format(ARGV[1], i % 3, i), string.rep('x', ARGV[3])) end";
 
@@ -44,7 +44,7 @@ test("browsing: bulk delete removes only what the preview counted", async () => 
   await audit("bulk");
   await demo.call("SET", "tree:0:later", "1");
   await submit();
-  await see("Deleted 8,000 keys");
+  await seeNotification("Deleted 8,000 keys");
   assert.deepEqual(await demo.call("KEYS", "tree:[01]:*"), ["tree:0:later"]);
   await enter("Prefix or pattern", "tree:");
   await page.getByLabel("Key type").selectOption("hash");
@@ -54,7 +54,7 @@ test("browsing: bulk delete removes only what the preview counted", async () => 
   await click("Cancel");
   await page.getByLabel("Key type").selectOption("");
   await act("Delete matches");
-  await see("Deleted 4,001 keys");
+  await seeNotification("Deleted 4,001 keys");
 });
 
 test("browsing: memory by prefix", async () => {

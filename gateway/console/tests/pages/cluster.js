@@ -1,7 +1,24 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { startServer } from "../harness.js";
-import { act, audit, click, follow, open, page, row, see } from "../session.js";
+import { startServer, waitFor } from "../harness.js";
+import { act, audit, click, follow, open, page, row, see, seeNotification, waitForRoute } from "../session.js";
+
+/** @typedef {Record<"id" | "role" | "health" | "http_address" | "client_address", string>} Member */
+
+/**
+ * Returns the two followers, then the leader. The demo prints its address once it has a leader, while other nodes may still be starting.
+ * @param {Awaited<ReturnType<typeof startServer>>} cluster
+ */
+function readyMembers(cluster) {
+  return waitFor("three ready nodes", async () => {
+    /** @type {Member[]} */
+    const members = JSON.parse(await cluster.call("REPLICASET", "STATUS")).members;
+    members.sort((a, b) => a.role.localeCompare(b.role));
+    assert.equal(members.map(({ health, role }) => `${health} ${role}`).join(", "), "alive follower, alive follower, alive leader");
+    for (const { http_address } of members) assert.equal((await fetch(`http://${http_address}/readyz`)).status, 200);
+    return members;
+  });
+}
 
 test("cluster, backups and regions", async (context) => {
   await open("/cluster");
@@ -9,6 +26,7 @@ test("cluster, backups and regions", async (context) => {
   await audit("standalone");
   const cluster = await startServer("demo", "--nodes", "3", "--keys", "30", "--rate", "0");
   context.after(cluster.stop);
+  await readyMembers(cluster);
   await open("/cluster", cluster);
   await see("Healthy");
   const target = await row("follower").locator("code").first().innerText();
@@ -19,7 +37,7 @@ test("cluster, backups and regions", async (context) => {
   await see("No backups yet");
   await act("Back up now");
   await act("Verify");
-  await see("The backup is intact");
+  await seeNotification("The backup is intact");
   await audit("backups");
 
   await open("/regions", cluster);
@@ -38,9 +56,7 @@ test("cluster, backups and regions", async (context) => {
 test("any node shows the whole replica set", async (context) => {
   const cluster = await startServer("demo", "--nodes", "3", "--keys", "300");
   context.after(cluster.stop);
-  /** @type {Record<"id" | "role" | "http_address" | "client_address", string>[]} */
-  const members = JSON.parse(await cluster.call("REPLICASET", "STATUS")).members;
-  const [own, other, leader] = members.sort((a, b) => a.role.localeCompare(b.role));
+  const [own, other, leader] = await readyMembers(cluster);
   await open("/", { ...cluster, origin: `http://${own.http_address}` });
   await see("Sum of 3 of 3 nodes");
   await row("(this node)").getByText("follower").waitFor();
@@ -59,6 +75,7 @@ test("any node shows the whole replica set", async (context) => {
   await open("/diagnostics/profiler", { ...cluster, origin: `http://${own.http_address}` });
   await page.getByLabel("Node", { exact: true }).selectOption(leader.id);
   await page.waitForURL(/node=/);
+  await waitForRoute();
   await click("Start");
   await row("INCR").waitFor();
   await follow("Clients");
@@ -72,7 +89,7 @@ test("the partition map", async (context) => {
   await open("/data/tree?prefix=user", cluster);
   await row("user:").getByText("100 keys").waitFor();
   await act("Delete matches");
-  await see("Deleted 100 keys");
+  await seeNotification("Deleted 100 keys");
   await open("/data?key=order:2041", cluster);
   await act("Edit", { Value: "{}" });
   await open("/sql/tables", cluster);
@@ -86,5 +103,5 @@ test("the partition map", async (context) => {
   await page.getByRole("img", { name: "main owns 128 partitions, g1 owns 128 partitions" }).waitFor();
   await audit("partitions");
   await act("Drain", {}, row("g1"));
-  await page.getByRole("img", { name: "main owns 256 partitions", exact: true }).waitFor({ timeout: 120_000 });
+  await page.getByRole("img", { name: "main owns 256 partitions", exact: true }).waitFor({ timeout: 300_000 });
 });

@@ -68,8 +68,6 @@ test("data: a save fails if the key has changed or vanished", async () => {
   for (const [create, change, action, values] of cases) {
     await demo.call(...create.split(" "));
     await open("/data/commands");
-    // Otherwise the page may see only the second change of the URL, and keep the previous value.
-    await page.locator('nav.tabs [aria-current="page"]', { hasText: "Commands" }).waitFor();
     await open(`/data?prefix=${key}&key=${key}`);
     await click(action);
     await dialog.waitFor();

@@ -1,0 +1,1 @@
+"""The runner behind .ci/run and ci/full. docs/internals/ci.md describes it."""

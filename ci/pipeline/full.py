@@ -1,0 +1,227 @@
+"""The jobs of ci/full. They test the release build."""
+
+import dataclasses
+import os
+
+from . import builds, suites, tools
+from .job import Job
+from .suites import SERVER
+
+TIMEOUT_S = 4 * 3600
+E2E_CPU_BUDGET_S = 30
+TWO_CORES = '"0,$(($(nproc) > 1))"'
+
+
+def jobs() -> list[Job]:
+    # This is the README's command.
+    server = builds.program("corewheel", builds.build("release/server", "cargo run --release --locked -- --version"), "release")
+    short = [
+        *(dataclasses.replace(job, cpu_budget_s=E2E_CPU_BUDGET_S) for job in suites.e2e(server)),
+        *suites.conformance(server),
+        *suites.sdk(server),
+        suites.console(server),
+    ]
+    long = [
+        *instructions(server),
+        *simulations(),
+        *faults(server),
+        *upgrades(server),
+        *redis_clients(server),
+        *services(server),
+        *search(server),
+        *sql(server),
+        *distributed_sql(server),
+        *deployment(server),
+        *packages(server),
+        coverage(),
+    ]
+    # Many of these load the whole machine, or use fixed ports and network namespaces.
+    return [*short, *(dataclasses.replace(job, is_exclusive=True, timeout_s=TIMEOUT_S) for job in long)]
+
+
+def instructions(server: Job) -> list[Job]:
+    valgrind = tools.tool("valgrind", "apt_install valgrind")
+    dist = builds.build("build/dist", "cargo build --profile dist --locked --package engine")
+    count = "python3 ci/perf/request_instructions.py"
+    return [
+        Job("instructions/release", f'{count} "$COREWHEEL" --baseline release', (server, valgrind)),
+        Job("instructions/dist", f"{count} target/dist/corewheel --baseline dist", (dist, valgrind)),
+        Job("instructions/debug", f"{count} target/debug/corewheel --baseline debug", (builds.development_build("server"), valgrind)),
+    ]
+
+
+def seeds(count: int) -> str:
+    return f"COREWHEEL_SIM_SEEDS=${{COREWHEEL_SIM_SEEDS:-{count}}}"
+
+
+def simulate(name: str, count: int, filters: str, variables: str = "") -> Job:
+    # Selecting by --package would change the feature set and rebuild the dependencies.
+    cargo = "cargo test --release --locked --test simulator"
+    built = builds.build("build/simulator", f"{cargo} --no-run")
+    command = f"{variables} {seeds(count)} {cargo} -- --show-output {filters}".strip()
+    return Job(name, command, (built,), requires_output=builds.SOME_TESTS_PASSED)
+
+
+def simulations() -> list[Job]:
+    cold = "COREWHEEL_SIM_COLD=1"
+    return [
+        builds.cargo_test("simulator/seeds", "server", "--test simulator seeds::", seeds(32)),
+        builds.cargo_test("simulator/crash", "server", "--test simulator crash::", seeds(100)),
+        builds.cargo_test("fuzz/parsers", "server", "--test commands fuzz::", "COREWHEEL_FUZZ_SECONDS=${COREWHEEL_FUZZ_SECONDS:-15}"),
+        simulate("linearizability/pipelines", 10_000, "pipelined_histories"),
+        simulate("raft_simulator/safety", 10_000, "replica_set:: --skip sharding --skip liveness --skip regions"),
+        simulate("raft_simulator/liveness", 400, "replica_set::liveness"),
+        simulate("raft_simulator/sharding", 900, "replica_set::sharding"),
+        simulate("regions/simulator", 200, "replica_set::regions"),
+        builds.cargo_test("regions/change_index", "server", "--lib change_index", "PROPTEST_CASES=12000"),
+        simulate("spill/faults", 200, "seeds::spill::"),
+        simulate("spill/pipelines", 2000, "pipelined_histories_with", cold),
+        simulate("spill/crash", 32, "crash::", cold),
+        simulate("spill/replica_set", 300, "replica_set::histories_are_linearizable replica_set::sharding", cold),
+    ]
+
+
+def faults(server: Job) -> list[Job]:
+    needs = (server, tools.PEERS)
+    replica_faults = 'python3 ci/replica_set/faults.py --server "$COREWHEEL"'
+    faketime = tools.tool("faketime", "apt_install libfaketime")
+    return [
+        Job("regions/processes", "python3 ci/e2e/active_active.py", needs),
+        Job("spill/s3", "python3 ci/durable/spill_s3.py", (*needs, tools.S3)),
+        Job("durable/kill9", f"python3 ci/durable/kill9.py {SERVER} --seed 2 --rounds 60", needs),
+        Job("durable/powerloss", f"python3 ci/durable/powerloss.py {SERVER} --seed 2 --rounds 40", needs),
+        Job("durable/powerloss_epoll", f"python3 ci/durable/powerloss.py {SERVER} --seed 3 --rounds 20 --flags '--io epoll'", needs),
+        Job("replica_faults/lease", f"{replica_faults} --rounds 100", needs),
+        Job("replica_faults/read_index", f"{replica_faults} --rounds 18 --seed 2 --flags '--read-mode read-index'", needs),
+        Job("soak/services", 'python3 ci/replica_set/soak.py --server "$COREWHEEL"', (*needs, builds.sql_program(), faketime)),
+        suites.conformance_suite("resharding/clients", server, "resharding"),
+        Job("abuse/clients", f"python3 ci/abuse/abuse.py {SERVER}", needs),
+    ]
+
+
+def upgrades(server: Job) -> list[Job]:
+    def upgrade(commit: str, workspaces: str, flags: str = "") -> Job:
+        old = builds.build(f"build/{commit}", f"build_release {commit} {workspaces}", tools.LIBCLANG)
+        command = f'python3 ci/replica_set/upgrade.py --old target/releases/{commit}/corewheel --new "$COREWHEEL" {flags}'
+        return Job(f"upgrade/{commit}", command.strip(), (old, server, builds.sql_program(), tools.SQL_PYTHON))
+
+    return [
+        upgrade("6a969a0", "."),
+        upgrade("9c5a79c", ". sql", '--old-sql target/releases/9c5a79c/corewheel-sql --new-sql "$COREWHEEL_SQL"'),
+    ]
+
+
+def redis_clients(server: Job) -> list[Job]:
+    needs = (server, tools.PEERS)
+    compare = f"python3 ci/conformance/suites/compare.py {SERVER}"
+    frameworks = tools.tool("frameworks", "apt_install ruby-sidekiq php-cli php-redis", needs=(tools.NODE,))
+    return [
+        Job("frameworks/programs", f"{compare} --cores {TWO_CORES} programs", (*needs, frameworks)),
+        Job("redis_tcl/suites", f"{compare} --cores 0 tcl tcl_own", (*needs, tools.tool("tcl", "apt_install tcl"))),
+        Job("redis_py/commands", f"{compare} --cores 0 redis_py", needs),
+        Job("redis_py/json", f"{compare} --cores {TWO_CORES} redis_py_json", needs),
+    ]
+
+
+def services(server: Job) -> list[Job]:
+    rstmdb = (server, tools.tool("rstmdb", "install_rstmdb", provides="install_rstmdb"))
+    built = builds.build("build/connect", f"cargo build --release {builds.WORKSPACES['connect']}")
+    connectors = builds.program("corewheel-connect", built, "release")
+    # Debian's package creates the user that runs PostgreSQL.
+    postgres_18 = (tools.POSTGRES, tools.conda("postgresql", "18.6"), tools.SQL_PYTHON)
+    return [
+        suites.etcd("differential", server, "--sequences 100"),
+        suites.etcd("failover", server, "--rounds 5 --peer-secret"),
+        *(suites.etcd(name, server) for name in ("leases", "etcdctl", "moving")),
+        suites.etcd("postgres_failover", server, "", tools.tool("patroni", "apt_install patroni python3-etcd postgresql")),
+        suites.etcd("apiserver", server, "", tools.conda("kubernetes-server", "1.34.3")),
+        Job("rstmdb/clients", "python3 ci/rcp/clients.py", (*rstmdb, tools.python("rstmdb-client", "rstmdb==0.2.1"))),
+        Job("rstmdb/differential", "python3 ci/rcp/differential.py", rstmdb),
+        Job("rstmdb/failover", "python3 ci/rcp/failover.py", rstmdb),
+        suites.sdk_test("100_workers", server),
+        *suites.connect(server, connectors),
+        Job("connect/postgres_18", "python3 ci/connect/full/postgres_18.py", (server, connectors, *postgres_18)),
+    ]
+
+
+def search(server: Job) -> list[Job]:
+    python = tools.python(
+        "search",
+        '"$REDIS_PY" redisvl==0.30.0 redis-om==1.2.0 pytest==8.3.4 pytest-asyncio==0.23.8',
+        "langchain-redis==0.2.6 langgraph==1.3.6 langgraph-checkpoint-redis==0.5.2",
+    )
+    # LlamaIndex needs older releases of RedisVL and redis-py.
+    llamaindex = tools.python("llamaindex", "llama-index-vector-stores-redis==0.9.0 llama-index-core==0.14.26")
+    needs = (server, python, tools.tool("redis-om", "npm_install ci/search", needs=(tools.NODE,)))
+    return [
+        Job("search/clients", "python3 ci/search/clients.py", needs),
+        Job("search/frameworks", "python3 ci/search/frameworks.py", needs),
+        Job("search/redis_py", 'python3 ci/search/redis_py_suite.py "$TOOLS/search"', needs),
+        Job("search/llamaindex", "python3 ci/search/llamaindex.py", (server, llamaindex)),
+    ]
+
+
+def sql(server: Job) -> list[Job]:
+    applications = Job("sql/applications", "bash ci/sql/applications/run", (server, builds.sql_program()))
+    return [*suites.scripts("sql", suites.sql_needs(server)), applications]
+
+
+def distributed_sql(server: Job) -> list[Job]:
+    partitioned = "SQL_PARTITIONS=3"
+    spread = "PGOPTIONS='-c corewheel.spread_tables=on'"
+    commands = {
+        "transactions": "python3 ci/sql/distributed.py",
+        "queries": "python3 ci/sql/distributed_queries.py",
+        "faults": "python3 ci/replica_set/distributed_sql.py",
+        "staged_plans": f"{partitioned} SQL_DISTRIBUTED=1 python3 ci/sql/plans.py --quick Modes",
+        "staged_queries": f"{partitioned} SQL_DISTRIBUTED=1 python3 ci/sql/queries.py --quick",
+    }
+    for name in ("isolation", "plans", "queries"):
+        commands[f"partitioned_{name}"] = f"{partitioned} python3 ci/sql/{name}.py --quick"
+    for name in ("analytics", "continuous", "cursors", "failover", "indexes", "isolation", "tables", "views"):
+        commands[f"spread_{name}"] = f"{spread} python3 ci/sql/{name}.py --quick"
+    return [
+        builds.cargo_test("distributed_sql/simulator", "sql", "--lib simulation", f"{seeds(1000)} COREWHEEL_SIM_GROUPS=16"),
+        *(Job(f"distributed_sql/{name}", command, suites.sql_needs(server)) for name, command in commands.items()),
+    ]
+
+
+def deployment(server: Job) -> list[Job]:
+    needs = (server, builds.sql_program(), tools.PEERS)
+    azurite = tools.tool(
+        "azurite",
+        'npm install --silent --no-audit --no-fund --prefix "$TOOLS/azurite" azurite@3.35.0',
+        needs=(tools.NODE, tools.python("clouds", "azure-storage-blob==12.26.0")),
+        provides='PATH="$TOOLS/azurite/node_modules/.bin:$PATH"',
+    )
+    operator = builds.program("corewheel-operator", builds.development_build("operator"))
+    return [
+        Job("deployment/chart", "python3 ci/package/chart_features.py", needs),
+        Job("deployment/templates", "bash ci/package/templates", needs),
+        Job("deployment/metrics", f"python3 ci/conformance/observed.py {SERVER} --sql", needs),
+        Job("deployment/clouds", "python3 ci/durable/clouds.py", (server, azurite, tools.S3)),
+        Job("kubernetes/operator", "bash ci/kubernetes/run", (*needs, operator)),
+    ]
+
+
+def packages(server: Job) -> list[Job]:
+    """Builds every program as for a release. COREWHEEL names a server to package instead."""
+    needs = [tools.LIBCLANG, tools.tool("packaging", "apt_install dpkg-dev lintian")]
+    if os.environ.get("COREWHEEL"):
+        needs.append(server)
+    built = builds.build("packages/build", 'PROGRAM="${COREWHEEL:-}" bash ci/package/release', *needs)
+    return [
+        Job("packages/installed", "bash ci/package/installed", (built, tools.PEERS)),
+        Job("image/docker", "bash ci/package/docker"),
+    ]
+
+
+def coverage() -> Job:
+    """Line coverage of the Rust tests: a table by file in the log, and an HTML report. The tools must match the LLVM of rustc."""
+    llvm = tools.tool(
+        "llvm",
+        '''conda_install llvm-tools "$(rustc -vV | sed -n 's/^LLVM version: //p')"''',
+        provides='export LLVM_COV="$TOOLS/llvm-tools/bin/llvm-cov" LLVM_PROFDATA="$TOOLS/llvm-tools/bin/llvm-profdata"',
+    )
+    command = 'cargo llvm-cov --locked --workspace --html --output-dir "$CI_LOGS/coverage"\ncargo llvm-cov report'
+    return Job("coverage/rust", command, (llvm, tools.conda("cargo-llvm-cov", "0.8.5")))
