@@ -385,6 +385,9 @@ impl Shard {
             let bytes = self.larges.get(LargeId::of(record)).bytes(&self.heap);
             self.note_large_removed(db, bytes);
         }
+        if self.indexing.is_on() {
+            self.deduct_index_bytes(db, handle);
+        }
         self.counts.evicted += 1;
         if self.victims.is_enabled || self.touches_noted {
             let key = Record::trusted(self.heap.bytes(handle)).key();

@@ -24,6 +24,8 @@ pub(crate) struct Indexing {
     feed: ModifiedKeys,
     /// Index memory by database.
     bytes: Vec<usize>,
+    /// By database, the index memory that removing one document is expected to free.
+    document_bytes: Vec<usize>,
     address_epoch: u32,
 }
 
@@ -33,8 +35,12 @@ impl Indexing {
         !self.prefixes.is_empty()
     }
 
+    fn covers(&self, db: Db, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|(indexed, prefix)| *indexed == db && key.starts_with(prefix))
+    }
+
     pub(crate) fn note_key(&mut self, db: Db, key: &[u8]) {
-        if !self.prefixes.iter().any(|(indexed, prefix)| *indexed == db && key.starts_with(prefix)) {
+        if !self.covers(db, key) {
             return;
         }
         if self.feed.bytes() > FEED_BYTES_MAX {
@@ -112,6 +118,24 @@ impl Shard {
         self.indexing.bytes.resize(self.dbs.len(), 0);
         let before = std::mem::replace(&mut self.indexing.bytes[usize::from(db.0)], bytes);
         self.heap.note_directory(before, bytes);
+    }
+
+    /// Sets the mean memory of one document in a database's indexes.
+    #[doc(hidden)]
+    pub fn set_document_index_bytes(&mut self, db: Db, bytes: usize) {
+        self.indexing.document_bytes.resize(self.dbs.len(), 0);
+        self.indexing.document_bytes[usize::from(db.0)] = bytes;
+    }
+
+    /// Deducts a victim's expected part of the index memory. The indexes free it only when they read the feed, and until then eviction
+    /// would remove further keys for it. The next [`Shard::set_index_bytes`] corrects the estimate.
+    #[cold]
+    pub(crate) fn deduct_index_bytes(&mut self, db: Db, victim: Handle) {
+        if !self.indexing.covers(db, self.raw_record(victim).key()) {
+            return;
+        }
+        let expected_bytes = self.indexing.document_bytes.get(usize::from(db.0)).copied().unwrap_or(0);
+        self.set_index_bytes(db, self.indexing.bytes_of(db).saturating_sub(expected_bytes));
     }
 
     /// Looks up a hash without counting an access.

@@ -197,7 +197,10 @@ impl Indexes {
     /// Reports index memory to the shard. Garbage is left out, because nothing should be evicted for it.
     fn charge(&self, shard: &mut Shard) {
         for indexes in self.local.chunk_by(|a, b| a.db == b.db) {
-            shard.set_index_bytes(indexes[0].db, indexes.iter().map(|local| local.index.bytes()).sum());
+            let db = indexes[0].db;
+            shard.set_index_bytes(db, indexes.iter().map(|local| local.index.bytes()).sum());
+            // Too much if the indexes cover different keys. Eviction then stops early, and continues in the next iteration.
+            shard.set_document_index_bytes(db, indexes.iter().map(|local| local.index.document_bytes()).sum());
         }
     }
 

@@ -440,6 +440,28 @@ fn a_backfill_pauses_at_the_quota() {
     }
 }
 
+#[test]
+fn eviction_counts_the_index_memory_that_it_frees() {
+    const DOCUMENTS: i64 = 300;
+    for (limit, cores) in SETUPS {
+        let mut server = Server::new(World::new(Recipe::new(1, cores)), limit);
+        server.run("FT.CREATE large SCHEMA ids TAG");
+        let empty = server.used();
+        // A document's part of the index is several times as large as its hash.
+        for key in 0..DOCUMENTS {
+            let tags: Vec<_> = (0..100).map(|tag| format!("{key}-{tag}")).collect();
+            server.run(&format!("HSET doc:{key} ids {}", tags.join(",")));
+        }
+        server.run("CONFIG SET maxmemory-policy allkeys-random");
+        let quarter = (server.used() - empty) / 4;
+        server.leave_free(-quarter);
+        // A namespace evicts only when it is written to.
+        (0..cores * 8).for_each(|key| _ = server.run(&format!("SET other:{key} v")));
+        let found = server.run("FT.SEARCH large * LIMIT 0 0 TIMEOUT 0").parts()[0].integer();
+        assert!((DOCUMENTS * 2 / 3..DOCUMENTS * 5 / 6).contains(&found), "{found} documents are left; {limit:?}, {cores} cores");
+    }
+}
+
 /// A server with a WAL that may evict.
 fn evicting_server(limit: Limit, cores: u16) -> Server {
     let mut server = Server::new(durable::world(1, cores, "batch"), limit);

@@ -289,6 +289,12 @@ impl Index {
             + fields.sum::<usize>()
     }
 
+    /// The mean memory of a document, or zero if there is none.
+    #[doc(hidden)]
+    pub fn document_bytes(&self) -> usize {
+        self.bytes().checked_div(self.documents.len()).unwrap_or(0)
+    }
+
     /// This shard's input to [`crate::describe`].
     pub fn stats(&self, readable: Option<&KeyFilter>) -> Partial {
         let stats = Stats {
