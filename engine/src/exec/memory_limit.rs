@@ -3,20 +3,37 @@
 use crate::exec::executor::Executor;
 use crate::memory::MemoryBudget;
 use crate::memory::pressure::Scope;
-use crate::memory::reserve::{SERVER_WRITE_BYTES_MIN, allocation_of};
+use crate::memory::reserve::{WRITE_BYTES_MIN, allocation_of, server_write_bytes_max};
 use crate::shared_state::SharedState;
 use base::request::Job;
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
+use shards::Db;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::Allocation;
+use shards::wire::Args;
 
 impl Executor {
-    /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
+    /// Whether a write is too large for `maxmemory`, whatever is evicted for it.
+    #[inline(always)]
+    pub(crate) fn can_never_fit(&self, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
+        let may_be_large = command.flags.has(Flags::AMPLIFIES) || args.size_bytes() as u64 > WRITE_BYTES_MIN;
+        may_be_large && self.exceeds_maxmemory(command, args, db, now)
+    }
+
     #[cold]
-    pub(crate) fn pads_beyond_maxmemory(&self, job: &Job<'_>, command: &Command) -> bool {
-        let (limit, bytes) = (self.settings.memory_bytes_max, command.properties().padded_bytes(job.args));
-        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
+    fn exceeds_maxmemory(&self, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
+        // A transaction was admitted by the size of its arguments, and must not stop halfway for that.
+        if self.granted && !command.flags.has(Flags::AMPLIFIES) {
+            return false;
+        }
+        let properties = command.properties();
+        // The handler has an error of its own for this.
+        if properties.padded_bytes(args) > STRING_BYTES_MAX as u64 {
+            return false;
+        }
+        let bytes_max = server_write_bytes_max(&self.settings, self.shard.spills());
+        properties.stores_more_than(bytes_max, &self.shard, args, db, now) && allocation_of(command, args) == Allocation::Full
     }
 
     /// Whether a request is refused now that the server is full.

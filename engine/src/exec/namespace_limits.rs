@@ -148,7 +148,7 @@ impl Executor {
         keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
     }
 
-    /// Checks a command against `max-value-size`, and refuses one that exceeds `max-memory` by itself.
+    /// Checks a command's size against `max-value-size` and `max-memory`.
     pub(crate) fn size_limit_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !adds(command) {
             return None;
@@ -158,9 +158,18 @@ impl Executor {
         if namespace.value_bytes_max > 0 && self.writes_more_than(namespace.value_bytes_max, command, args, db, now) {
             return Some(self.refuse(namespace, TOO_LARGE));
         }
-        let bytes = command.properties().padded_bytes(args).max(args.size_bytes() as u64);
-        (bytes > write_bytes_max(namespace) && allocation_of(command, args) == Allocation::Full)
-            .then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
+        self.write_size_error(command, args, db, now)
+    }
+
+    /// Refuses a command that exceeds `max-memory` by itself.
+    pub(crate) fn write_size_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+        let bytes_max = write_bytes_max(self.settings.namespaces.get(db)?);
+        let is_too_large = command.properties().stores_more_than(bytes_max, &self.shard, args, db, now);
+        if !is_too_large || allocation_of(command, args) != Allocation::Full {
+            return None;
+        }
+        let settings = self.settings.clone();
+        Some(self.refuse(settings.namespaces.get(db)?, TOO_MUCH_MEMORY))
     }
 
     /// Checks the key and memory limits for a write to these keys of one namespace.

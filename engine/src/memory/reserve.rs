@@ -6,6 +6,7 @@
 
 use super::pressure::Scope;
 use config::namespaces::Namespace;
+use config::settings::Settings;
 use shards::command::{Command, Flags};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
@@ -18,8 +19,11 @@ const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 const RESERVE_KEYS_MIN: u64 = 1000;
 /// A write larger than a whole memory limit is refused, unless it is at most this large.
-pub(crate) const SERVER_WRITE_BYTES_MIN: u64 = 16 << 20;
-const NAMESPACE_WRITE_BYTES_MIN: u64 = 1 << 20;
+pub(crate) const WRITE_BYTES_MIN: u64 = 1 << 20;
+/// The same with a disk tier, which takes values of up to this size.
+const SPILLED_WRITE_BYTES_MIN: u64 = 16 << 20;
+/// A write must leave this fraction of `maxmemory` to tables and to the rounding of its allocations.
+const WRITE_MARGIN_DIVISOR: u64 = 16;
 
 /// The limit and the smallest excess of each scope that is over its limit. All cores share it.
 #[derive(Debug, Default)]
@@ -62,5 +66,16 @@ pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
 
 /// The largest command or transaction that a namespace accepts under its `max-memory`, however empty it is.
 pub(crate) fn write_bytes_max(namespace: &Namespace) -> u64 {
-    if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(NAMESPACE_WRITE_BYTES_MIN) }
+    if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(WRITE_BYTES_MIN) }
+}
+
+/// The same under `maxmemory`. A larger one would evict every other key, and then its own.
+pub(crate) fn server_write_bytes_max(settings: &Settings, has_disk_tier: bool) -> u64 {
+    let limit = settings.memory_bytes_max;
+    // A replica must apply whatever its primary has accepted.
+    if limit == 0 || settings.origin.is_some() {
+        return u64::MAX;
+    }
+    let bytes_min = if has_disk_tier { SPILLED_WRITE_BYTES_MIN } else { WRITE_BYTES_MIN };
+    (limit - limit / WRITE_MARGIN_DIVISOR).max(bytes_min)
 }

@@ -7,6 +7,8 @@ pub use super::table::properties_of;
 use crate::acl::Reach;
 use crate::events::Events;
 use crate::key::Db;
+use crate::shard::Shard;
+use crate::value::json;
 use crate::wire::Args;
 use std::ops::Range;
 use store::FeatureLevel;
@@ -44,6 +46,7 @@ pub struct Properties {
     /// Whether a request writes only if its key does not exist.
     pub(crate) requires_absence: Condition,
     pub(super) padded_bytes: fn(Args<'_>) -> u64,
+    pub(super) copied_bytes: CopiedBytes,
     pub(super) is_secret: fn(Args<'_>, usize) -> bool,
 }
 
@@ -52,6 +55,9 @@ pub(crate) type Condition = fn(Args<'_>) -> bool;
 
 /// Lists the databases that a request accesses, given the selected one.
 pub(crate) type Databases = fn(Args<'_>, Db) -> Vec<Reach>;
+
+/// The size of all copies that a request makes of its arguments, in a database at a time. At most [`json::SIZE_MAX`] are ever stored.
+pub(crate) type CopiedBytes = fn(&Shard, Args<'_>, Db, u64) -> u64;
 
 /// Parts of a string.
 pub(crate) type ByteRanges = Vec<Range<usize>>;
@@ -73,6 +79,7 @@ impl Properties {
         replaces_value: |_| false,
         requires_absence: |_| false,
         padded_bytes: |_| 0,
+        copied_bytes: |_, _, _, _| 0,
         is_secret: |_, _| false,
     };
 
@@ -85,6 +92,15 @@ impl Properties {
     /// The length to which a write at an offset pads its string, or zero for other commands.
     pub fn padded_bytes(&self, args: Args<'_>) -> u64 {
         (self.padded_bytes)(args)
+    }
+
+    /// Whether a request stores more than `bytes_max`: as arguments, as padding, or as copies of an argument in a JSON document.
+    pub fn stores_more_than(&self, bytes_max: u64, shard: &Shard, args: Args<'_>, db: Db, now: u64) -> bool {
+        if args.size_bytes() as u64 > bytes_max || self.padded_bytes(args) > bytes_max {
+            return true;
+        }
+        // Counting the copies evaluates a path a second time, which only a small limit needs.
+        bytes_max < json::SIZE_MAX as u64 && (self.copied_bytes)(shard, args, db, now) > bytes_max
     }
 
     /// Whether the argument at `index` is a credential, which no log may show.

@@ -102,7 +102,9 @@ impl Executor {
             Demand::Command(_, command) if !command.flags.has(Flags::WRITE) => None,
             Demand::Command(job, command) if !self.granted => self.namespace_error(command, job.args, job.db, now),
             Demand::Command(job, command) if command.flags.has(Flags::AMPLIFIES) => {
-                self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, now)
+                // What it will add may depend on the transaction's earlier commands.
+                (self.write_size_error(command, job.args, job.db, now))
+                    .or_else(|| self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, now))
             }
             Demand::CrossShard(request) | Demand::Size(request) => {
                 self.size_limit_error(command_of(request), request.args(), request.db, now)
@@ -125,7 +127,7 @@ impl Executor {
         match demand {
             Demand::Command(job, command) => {
                 let is_refused = command.flags.has_any(MAY_ALLOCATE)
-                    && ((command.flags.has(Flags::AMPLIFIES) && self.pads_beyond_maxmemory(job, command))
+                    && (self.can_never_fit(command, job.args, job.db, now)
                         || (!self.shard.make_room(now) && self.is_refused_when_full(job, command)));
                 // An admitted command logs the evictions together with its own changes.
                 if is_refused && (self.journal.is_on() || self.effects.is_on()) {
@@ -136,9 +138,11 @@ impl Executor {
             Demand::Part { requests, needs_memory, .. } => {
                 (needs_memory && !self.has_room(now)) || (growing(requests).next().is_some() && self.lacks_reserve(now))
             }
-            Demand::Reserve(..) => self.lacks_reserve(now),
+            Demand::Reserve(request, _) => {
+                self.can_never_fit(command_of(request), request.args(), request.db, now) || self.lacks_reserve(now)
+            }
             Demand::Memory => !self.has_room(now),
-            Demand::CrossShard(_) | Demand::Size(_) => false,
+            Demand::CrossShard(request) | Demand::Size(request) => self.can_never_fit(command_of(request), request.args(), request.db, now),
         }
     }
 }

@@ -77,6 +77,81 @@ fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
     }
 }
 
+/// An evicting server with `limit` in force, and a client in database 1 whose neighbor has 100 keys.
+fn beside_a_cache(cores: u16, limit: &str) -> (World, Client) {
+    let mut world = World::new(Recipe::new(1, cores).set("maxmemory-policy", "allkeys-lru"));
+    let mut client = world.client();
+    (0..100).for_each(|key| _ = world.ask(&mut client, &format!("SET {key} v")));
+    for line in [limit, "SELECT 1"] {
+        assert_eq!(world.ask(&mut client, line).to_string(), "+OK");
+    }
+    (world, client)
+}
+
+fn assert_nothing_was_evicted(world: &mut World) {
+    world.pass(std::time::Duration::from_millis(300));
+    assert!(world.cores.iter().all(|core| core.shard().counts().evicted == 0));
+}
+
+#[test]
+fn a_write_larger_than_maxmemory_evicts_nothing() {
+    for cores in [1, 3] {
+        let (mut world, mut client) = beside_a_cache(cores, "CONFIG SET maxmemory 2mb");
+        let part = "v".repeat(700_000);
+        for line in [
+            format!("SET k {part}{part}{part}"),
+            format!("MSET a {part} b {part} c {part}"),
+            format!("RPUSH list {part} {part} {part}"),
+            "SETRANGE k 3000000 x".to_owned(),
+        ] {
+            assert!(is_error(&call(&mut world, &mut client, &line), "OOM"), "{cores} cores: {line:.20}");
+        }
+        let script = "redis.call('SET', KEYS[1], 1); redis.call('SET', KEYS[1], string.rep('v', 3000000))";
+        client.send_words(&[b"EVAL", script.as_bytes(), b"1", b"k"]);
+        assert!(is_error(&world.reply(&mut client), "OOM"), "{cores} cores");
+
+        world.ask(&mut client, "MULTI");
+        let queued = ["a", "b", "c"].map(|key| is_error(&call(&mut world, &mut client, &format!("SET {key} {part}")), "OOM"));
+        assert_eq!(queued, [false, false, true]);
+        assert!(is_error(&world.ask(&mut client, "EXEC"), "EXECABORT"));
+
+        assert_eq!(call(&mut world, &mut client, &format!("SET k {part}{part}")).to_string(), "+OK");
+        assert_nothing_was_evicted(&mut world);
+    }
+}
+
+#[test]
+fn a_json_write_is_admitted_by_all_its_copies() {
+    let document = format!("[{}]", [r#"{"text":"","list":[]}"#; 1000].join(","));
+    let value = format!("\"{}\"", "v".repeat(5000));
+    let writes = [
+        "JSON.SET k $[*].text",
+        "JSON.MERGE k $[*].text",
+        "JSON.MSET other $ 1 k $[*].text",
+        "JSON.STRAPPEND k $..text",
+        "JSON.ARRAPPEND k $..list",
+        "JSON.ARRINSERT k $..list 0",
+    ];
+    for cores in [1, 3] {
+        for limit in ["CONFIG SET maxmemory 4mb", "NAMESPACE CONFIG 1 max-memory 4mb"] {
+            let (mut world, mut client) = beside_a_cache(cores, limit);
+            call(&mut world, &mut client, &format!("JSON.SET k $ {document}"));
+            for write in writes {
+                let line = format!("{write} {value}");
+                assert!(is_error(&call(&mut world, &mut client, &line), "OOM"), "{cores} cores, {limit}: {write}");
+                world.ask(&mut client, "MULTI");
+                call(&mut world, &mut client, &line);
+                assert!(world.ask(&mut client, "EXEC").to_string().contains("OOM"), "{cores} cores, {limit}: {write} in MULTI");
+            }
+            assert_eq!(world.ask(&mut client, "JSON.GET k").text(), document);
+            // Only the matches that receive a copy count.
+            assert!(!matches!(call(&mut world, &mut client, &format!("JSON.ARRAPPEND k $..text {value}")), Value::Error(_)));
+            assert_eq!(call(&mut world, &mut client, &format!("JSON.SET k $[:100].text {value}")).to_string(), "+OK");
+            assert_nothing_was_evicted(&mut world);
+        }
+    }
+}
+
 #[test]
 fn a_write_larger_than_its_namespace_is_refused_whole() {
     for cores in [1, 3] {

@@ -3,6 +3,7 @@
 //! With a JSONPath, a command replies with an array that has an element per match, null where the match has the wrong type. With a legacy
 //! path it replies with one result: a read with that of the first match, and a write, which changes all matches, with that of the last.
 
+pub(super) mod copies;
 pub(super) mod read;
 pub(super) mod set;
 pub(super) mod update;

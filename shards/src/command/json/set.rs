@@ -62,7 +62,7 @@ fn set_options(call: &Call<'_, '_>) -> Result<Condition, Error> {
     Ok(condition)
 }
 
-fn is_root(path: &[u8]) -> bool {
+pub(super) fn is_root(path: &[u8]) -> bool {
     matches!(path, b"$" | b".")
 }
 

@@ -2,7 +2,7 @@
 
 use crate::acl::Reach;
 use crate::command::blocking::Limit;
-use crate::command::properties::{Action, Attribute, ByteRanges, Condition, Databases, Form, Inputs, Properties, Transfer};
+use crate::command::properties::{Action, Attribute, ByteRanges, Condition, CopiedBytes, Databases, Form, Inputs, Properties, Transfer};
 use crate::command::spec::{Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread};
 use crate::events::Events;
 use crate::shard::Kind;
@@ -106,6 +106,7 @@ impl Row {
         replaces_value: Condition;
         requires_absence: Condition;
         padded_bytes: fn(Args<'_>) -> u64;
+        copied_bytes: CopiedBytes;
         is_secret: fn(Args<'_>, usize) -> bool;
     }
 

@@ -36,7 +36,7 @@ pub use view::{Kind, Value};
 use std::borrow::Cow;
 
 /// The maximum size of a document, as `encoding::size` counts it.
-const SIZE_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
+pub(crate) const SIZE_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 /// The maximum nesting of arrays and objects.
 const DEPTH_MAX: usize = 128;
 
