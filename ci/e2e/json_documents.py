@@ -150,7 +150,7 @@ def memory_limits(root: Path) -> None:
         call(tenant, "NAMESPACE", "CONFIG", "shop", "max-memory", "1mb")
         wait_until(lambda: "OOM" in str(tenant.call("JSON.ARRAPPEND", "doc:0", "$.users", "1")))
         assert call(tenant, "JSON.DEL", "doc:0", "$.users") == 1
-        limit = int(resp.info(neighbor, "memory")["used_memory"]) + (2 << 20)
+        limit = resp.charged_memory(neighbor) + (2 << 20)
         call(neighbor, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
         for number in range(60):
             call(neighbor, "JSON.SET", f"cache:{number}", "$", LARGE)

@@ -49,7 +49,7 @@ def case_idle_core_evicts_and_logs_it(binary: str) -> None:
         with target.client() as client:
             wait_until(lambda: client.call("DBSIZE") == 0, target.log)
             run(client, (["SET", f"{{a}}{i}", value, "EX", 3600] for i in range(6000)))
-            run(client, [["CONFIG", "SET", "maxmemory", stat(client, "used_memory")]])
+            run(client, [["CONFIG", "SET", "maxmemory", resp.charged_memory(client)]])
             run(client, (["SET", f"{{b}}{i}", value] for i in range(2000)))
             wait_until(lambda: stat(client, "evicted_keys") > 1500, lambda: resp.info(client, "memory"))
             run(client, [["CONFIG", "SET", "maxmemory", 0], ["SET", "{a}durable", 1]])
@@ -58,6 +58,22 @@ def case_idle_core_evicts_and_logs_it(binary: str) -> None:
         target.start()
         with target.client() as client:
             wait_until(lambda: client.call("DBSIZE") == keys, lambda: (client.call("DBSIZE"), keys))
+
+
+def case_pipelined_values_are_not_copied(binary: str) -> None:
+    """The replies are 400 MB in all. Those of the two cores alternate, so most arrive before an earlier one."""
+    values = {"{a}": b"a" * 400_000, "{b}": b"b" * 400_000}
+    with server(binary, "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, target.client() as client:
+        run(client, (["SET", key, value] for key, value in values.items()))
+        # Small replies open the window of forwarded requests.
+        run(client, (["SET", i, "v"] for i in range(3000)))
+        before = target.rss_bytes()
+        keys = list(values) * 500
+        replies = client.pipeline_raw([["GET", key] for key in keys])
+        assert all(reply == b"$400000\r\n%s\r\n" % values[key] for key, reply in zip(keys, replies, strict=True))
+        peak = re.search(r"^VmHWM:\s+(\d+) kB", Path(f"/proc/{target.pid}/status").read_text("utf-8"), re.M)
+        assert peak and int(peak[1]) << 10 < before + 64 * MIB, (peak, before)
+        assert stat(client, "evicted_keys") == 0
 
 
 def fragment(client: resp.Client) -> None:
@@ -111,6 +127,7 @@ def case_purge_during_shard_transfers(binary: str) -> None:
 if __name__ == "__main__":
     CASES = [
         case_idle_core_evicts_and_logs_it,
+        case_pipelined_values_are_not_copied,
         case_defragments_by_default,
         case_large_values_request_no_huge_pages,
         case_purge_during_shard_transfers,

@@ -41,10 +41,6 @@ def info(client: resp.Client, name: str = "docs") -> dict[bytes, Any]:
     return model.pairs(call(client, f"FT.INFO {name}"))
 
 
-def used_memory(client: resp.Client) -> int:
-    return int(resp.info(client, "memory")["used_memory"])
-
-
 class Search(unittest.TestCase):
     def setUp(self) -> None:
         rng.seed(self.id())
@@ -123,7 +119,7 @@ class Search(unittest.TestCase):
         fill(client, 600)
         client.pipeline_raw([["HSET", f"doc:{n}", "ids", ",".join(f"{n}-{i}" for i in range(100))] for n in range(600)])
         client.call(*model.CREATE)
-        limit = used_memory(client) + (2 << 20)
+        limit = resp.charged_memory(client) + (2 << 20)
         call(client, f"CONFIG SET maxmemory-policy noeviction maxmemory {limit}")
         call(client, "FT.CREATE large SCHEMA ids TAG")
         refused(client, "OOM the index does not fit", "FT.SEARCH large * TIMEOUT 0")
@@ -136,7 +132,7 @@ class Search(unittest.TestCase):
         call(client, "CONFIG SET maxmemory-policy allkeys-random")
         wait_for("evictions", lambda: info(client, "large")[b"memory_bytes"] < full_bytes * 0.9)
         call(client, "CONFIG SET maxmemory 0")
-        self.assertIn(check(client), range(1, 600))
+        self.assertIn(check(client), range(150, 600))
 
     def test_a_long_query_yields_and_times_out(self) -> None:
         client = self.connect(cores=1)

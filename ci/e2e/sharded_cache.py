@@ -108,7 +108,7 @@ def full_cache_drains(cluster: ShardedCluster) -> None:
     main, other = (group.leader() for group in cluster.groups.values())
     wait_for("the flushed keys to be freed", lambda: number(main, "used_memory") < number(other, "used_memory") + (8 << 20))
     for name, node in (("main", main), ("g1", other)):
-        node.call("CONFIG", "SET", "maxmemory", number(node, "used_memory") + HEADROOM_BYTES, "maxmemory-policy", "allkeys-lru")
+        node.call("CONFIG", "SET", "maxmemory", resp.charged_memory(node) + HEADROOM_BYTES, "maxmemory-policy", "allkeys-lru")
         fill(node, cluster.partitions_of(name))
     assert "Group 'main' will evict about" in "".join(preview(cluster, "DRAIN", "g1")["warnings"])
 
@@ -119,7 +119,7 @@ def full_cache_drains(cluster: ShardedCluster) -> None:
     evicted = number(main, "evicted_keys")
     cluster.drain("g1")
     assert len(cluster.partitions_of("main")) == 256 and number(main, "evicted_keys") > evicted + 100 and main.call("DBSIZE") > 100
-    wait_for("the limit to hold", lambda: number(main, "used_memory") <= number(main, "maxmemory") + (1 << 20))
+    wait_for("the limit to hold", lambda: resp.charged_memory(main) <= number(main, "maxmemory") + (1 << 20))
     cluster.first.verify()
 
 

@@ -59,7 +59,7 @@ def plans(cluster: ShardedCluster) -> None:
     target = cluster.groups["g1"].leader()
     assert "move 128 partitions" in run(cluster, "rebalance --dry-run") and "--yes" in run(cluster, "rebalance", 2)
     assert "no group 'g9'" in run(cluster, "drain g9 --yes", 1) and "size such as" in run(cluster, "rebalance --rate fast", 2)
-    target.call("CONFIG", "SET", "maxmemory", int(resp.info(target, "memory")["used_memory"]) + 1_000_000)
+    target.call("CONFIG", "SET", "maxmemory", resp.charged_memory(target) + 1_000_000)
     assert "would not fit in the memory of group 'g1'" in run(cluster, "rebalance --yes", 1)
     assert partitions(cluster) == {"main": 256, "g1": 0} and cluster.map()["remaining"] == 0
     target.call("CONFIG", "SET", "maxmemory", 0)

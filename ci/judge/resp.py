@@ -156,3 +156,9 @@ def info(client, section=None):
         if colon and not line.startswith("#"):
             fields[name] = value
     return fields
+
+
+def charged_memory(client):
+    """The bytes that count toward `maxmemory`."""
+    fields = info(client, "memory")
+    return int(fields["used_memory"]) - int(fields["mem_not_counted_for_evict"])

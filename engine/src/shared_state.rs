@@ -11,6 +11,7 @@ use crate::indexes::cursors::Cursors;
 use crate::memory::DefragSignals;
 use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::pressure::MemoryPressure;
+use crate::memory::transient::MemoryAccounts;
 use crate::migration::Idle;
 use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
@@ -87,6 +88,8 @@ pub struct SharedState {
     pub(crate) ledger: Arc<MemoryLedger>,
     /// The memory of history and timers, and which namespaces are full.
     pub(crate) memory_pressure: MemoryPressure,
+    /// Every core's charged memory and client buffers.
+    pub(crate) memory_accounts: MemoryAccounts,
     /// The spill logs, with `disk-limit`.
     pub(crate) spill: SharedSpill,
     /// Measured fragmentation and `MEMORY PURGE` requests.
@@ -207,6 +210,7 @@ impl SharedState {
             cursors: Cursors::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
+            memory_accounts: MemoryAccounts::new(placement.core_count()),
             spill: SharedSpill::default(),
             defrag: DefragSignals::default(),
             access: Access::default(),

@@ -55,7 +55,9 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
 
 /// High memory usage is a problem only if neither eviction nor spilling can free space.
 fn memory(info: &Info) -> Option<Problem> {
-    let (used, max) = (info.count("used_memory")?, info.count("maxmemory")?);
+    let buffers = info.count("mem_not_counted_for_evict").unwrap_or(0);
+    let used = info.count("used_memory")?.saturating_sub(buffers);
+    let max = info.count("maxmemory")?;
     let share = used as f64 / max as f64;
     let limit = if info.is("spill_status", "full") { "--disk-limit" } else { "maxmemory" };
     if info.is("memory_full", "1") {
@@ -216,6 +218,7 @@ mod tests {
     fn healthy_server_has_no_problems() {
         check("loading:0 used_memory:10 maxmemory:100 maxmemory_policy:noeviction core0:utilisation=0.9 slave0:state=online,lag=1", &[]);
         check("used_memory:99 maxmemory:100 maxmemory_policy:allkeys-lru", &[]);
+        check("used_memory:99 mem_not_counted_for_evict:50 maxmemory:100 maxmemory_policy:noeviction", &[]);
         check("used_memory:99 maxmemory:0 maxmemory_policy:noeviction", &[]);
         check("used_memory:99 maxmemory:100 maxmemory_policy:noeviction spill_status:ok", &[]);
         check("", &[]);

@@ -526,8 +526,11 @@ impl CrashWorld {
             self.pass()?;
         }
         let info = self.ask(&mut client, &["INFO", "memory"])?;
-        let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")).and_then(|bytes| bytes.trim().parse::<u64>().ok());
-        let max = used.ok_or_else(|| format!("no used_memory in {info}"))? + room_bytes;
+        let field = |name: &str| {
+            let bytes = info.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+            bytes.ok_or_else(|| format!("no {name} in {info}"))
+        };
+        let max = field("used_memory:")? - field("mem_not_counted_for_evict:")? + room_bytes;
         let set = self.ask(&mut client, &["CONFIG", "SET", "maxmemory", &max.to_string()])?;
         if set == "+OK" { Ok(()) } else { Err(format!("maxmemory {max} was answered with {set}").into()) }
     }

@@ -2,6 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::memory::MemoryUsage;
+use crate::memory::transient::MemoryAccounts;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
 use base::host_memory::resident_bytes;
 use base::request::Request;
@@ -17,6 +18,8 @@ pub(super) struct Usage {
     pub(super) shard_bytes: u64,
     /// Memory used outside the shards.
     pub(super) held: MemoryUsage,
+    /// The part of `held` that counts toward `maxmemory`.
+    fixed_bytes: u64,
     /// The largest input buffer of any client.
     pub(super) client_input_max: u64,
     /// The largest output buffer of any client.
@@ -29,7 +32,7 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Aggregates the statistics of all cores.
-    pub(super) fn of(cores: &[CoreStats]) -> Usage {
+    pub(super) fn of(cores: &[CoreStats], accounts: &MemoryAccounts) -> Usage {
         let sum = |field: fn(&CoreStats) -> u64| cores.iter().map(field).sum();
         let max = |field: fn(&CoreStats) -> u64| cores.iter().map(field).max().unwrap_or(0);
         let mut memory = Memory::default();
@@ -47,6 +50,8 @@ impl Usage {
             memory,
             shard_bytes: memory.used() as u64,
             held,
+            // The accounts may be one tick older.
+            fixed_bytes: held.without_replicas().min(accounts.fixed_bytes() as u64),
             client_input_max: max(|core| core.client_input_max),
             client_output_max: max(|core| core.client_output_max),
             keys: sum(|core| core.dbs.iter().map(|db| db.keys).sum()),
@@ -61,12 +66,12 @@ impl Usage {
 
     /// Memory that counts toward `maxmemory`.
     pub(super) fn limited_bytes(&self) -> u64 {
-        self.shard_bytes + self.held.limited()
+        self.shard_bytes + self.fixed_bytes
     }
 
     /// Memory other than the dataset.
     pub(super) fn overhead_bytes(&self) -> u64 {
-        self.held.limited() + self.held.replicas
+        self.held.without_replicas() + self.held.replicas
     }
 
     /// The ratio of resident to used memory.
@@ -78,7 +83,7 @@ impl Usage {
 /// `MEMORY STATS`
 pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     gather_stats(ctx, |ctx, cores, reply| {
-        let usage = Usage::of(&cores);
+        let usage = Usage::of(&cores, &ctx.shared().memory_accounts);
         let dbs = super::merged_dbs(&cores);
         let shown: Vec<(usize, &DbStats)> = dbs.iter().enumerate().filter(|(_, db)| db.keys > 0).collect();
         let used = usage.used_bytes();
@@ -155,7 +160,7 @@ pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
         let (policy, can_spill) = (config::settings::extended::policy_name(settings), ctx.shared().spill.has_relief());
-        reply.verbatim(advice(&Usage::of(&cores), max, machine, policy, evicted, can_spill).as_bytes());
+        reply.verbatim(advice(&Usage::of(&cores, &ctx.shared().memory_accounts), max, machine, policy, evicted, can_spill).as_bytes());
     });
 }
 
@@ -218,8 +223,8 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64, can
 
 /// `MEMORY MALLOC-STATS`
 pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    gather_stats(ctx, |_, cores, reply| {
-        let usage = Usage::of(&cores);
+    gather_stats(ctx, |ctx, cores, reply| {
+        let usage = Usage::of(&cores, &ctx.shared().memory_accounts);
         let mut text = format!("allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n", usage.resident_bytes);
         for core in &cores {
             text += &format!(
@@ -255,6 +260,7 @@ mod tests {
             memory: Memory::default(),
             shard_bytes,
             held: MemoryUsage { connections: connection_bytes, ..MemoryUsage::default() },
+            fixed_bytes: 0,
             client_input_max: 0,
             client_output_max: 0,
             keys: 1,

@@ -69,7 +69,7 @@ fn collect_cores(cores: &[CoreStats], out: &mut Scrape) {
     each(catalog::CORE_HOPS_TOTAL, |stats| stats.metrics.hops.into());
     each(catalog::CORE_CLIENTS, |stats| stats.clients.into());
     each(catalog::CORE_KEYS, |stats| Sample::Integer(stats.dbs.iter().map(|db| db.keys).sum()));
-    each(catalog::CORE_MEMORY_BYTES, |stats| (stats.memory.used() as u64 + stats.held.limited() + stats.held.replicas).into());
+    each(catalog::CORE_MEMORY_BYTES, |stats| (stats.memory.used() as u64 + stats.held.without_replicas() + stats.held.replicas).into());
     each(catalog::CORE_WHEEL_BACKLOG, |stats| stats.metrics.wheel_backlog.into());
     each(catalog::CORE_QUEUE_SECONDS, |stats| Sample::histogram(&stats.metrics.queue, stats.metrics.queue.sum_ns_about()));
     each(catalog::CORE_LANE_SECONDS, |stats| Sample::histogram(&stats.metrics.lane, stats.metrics.lane.sum_ns_about()));
@@ -138,7 +138,7 @@ fn collect_clients<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], 
 }
 
 fn collect_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Scrape) {
-    let usage = Usage::of(cores);
+    let usage = Usage::of(cores, &ctx.shared().memory_accounts);
     out.add(catalog::MEMORY_MAX_BYTES, ctx.settings().memory_bytes_max);
     out.add(catalog::MEMORY_USED_BYTES, usage.limited_bytes());
     let available = ctx.shared().spill.available_bytes((usage.limited_bytes(), ctx.settings().memory_bytes_max));

@@ -4,10 +4,10 @@ use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::{CommitQueue, CommitWaiter};
 use crate::exec::executor::fused::{Streak, append_value};
 use crate::exec::executor::{Executor, first_key};
+use crate::exec::reply_burst::{BURST_TOO_LARGE, ReplyBurst};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::net::connection::Stalls;
-use crate::net::shared_output::Piece;
 use crate::runtime::core::Core;
 use crate::txn::locks::Waiter;
 use crate::txn::scheduler::named_keys;
@@ -20,8 +20,8 @@ use netio::Kernel;
 use persistence::commit::CommitLog;
 use shards::Key;
 use shards::Shard;
-use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::fused::{Fused, SharedBytes};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::Args;
@@ -30,13 +30,14 @@ use telemetry::request_trace::TraceSample;
 /// The capacity that the list of keys to prefetch keeps between batches.
 const HASHED_KEYS_KEPT: usize = 4096;
 
-/// Scratch space that is reused between batches.
+/// State that is kept between batches.
 #[derive(Default)]
 pub(crate) struct ForwardingBuffers {
     /// The replies to requests that this core has queued for itself.
     local_answers: MessageBatch,
     /// The keys to prefetch.
     hashed_keys: Vec<HashedKey>,
+    pub(super) burst: ReplyBurst,
 }
 
 /// A position in the forwarded requests of one batch.
@@ -148,17 +149,19 @@ impl<K: Kernel> Core<K> {
     fn complete_shared_reply(&mut self, handle: ReplyHandle, header: &[u8], value: SharedBytes) {
         let is_audited = !self.audit.is_empty();
         let Some(conn) = self.connection(handle.conn) else { return self.complete_reply(handle, b"") };
-        let mut reply = header.to_vec();
-        if conn.is_next_reply(handle.sequence) && conn.may_send_shared() && !is_audited {
-            conn.adapt_window(value.len());
-            conn.send_shared(&mut reply, [Piece::Shared(value)]);
-            self.complete_reply(handle, b"\r\n");
-            // So that the next large value need not be copied either.
-            self.flush(handle.conn, &mut reply);
-        } else {
-            append_value(&mut reply, &value);
-            self.complete_reply(handle, &reply);
+        if conn.may_share_reply(handle.sequence) && !is_audited {
+            conn.begin_shared_reply(handle.sequence, header.to_vec(), value);
+            return self.complete_reply(handle, b"\r\n");
         }
+        // Only `GET` shares its value, so failing here changes nothing.
+        if self.is_burst_exhausted(self.id, handle.conn) {
+            self.executor.metrics.count_error(BURST_TOO_LARGE);
+            return self.complete_reply(handle, BURST_TOO_LARGE);
+        }
+        let mut reply = header.to_vec();
+        append_value(&mut reply, &value);
+        self.count_reply(self.id, handle.conn, reply.len());
+        self.complete_reply(handle, &reply);
     }
 
     /// Executes request batches in the global order, while there is capacity for the responses.
@@ -212,6 +215,7 @@ impl<K: Kernel> Core<K> {
             if let Some(fused) = Fused::numbered(request.command)
                 && may_fuse(&self.executor, fused, request)
                 && !(batch.has_attachments() || self.transfer.is_busy() || self.tracking.has_marks())
+                && !self.is_burst_exhausted(from, request.ticket.conn)
             {
                 let following = &items[at + 1..];
                 let (left, ended_ns) = self.run_forwarded_streak((from, offer.as_deref()), &batch, (fused, request), following, started_ns);
@@ -282,10 +286,13 @@ impl<K: Kernel> Core<K> {
             };
             out.drain(end.from..out.len() - rest.len());
         }
+        // A large reply ends its streak, so the earlier ones need not be counted.
+        let copied_bytes = out.len() - end.from;
         cursor.answer(handle, executor, out, end.from);
         if let Some(bytes) = end.value {
             outbox.attach(Attachment { handle, bytes, offer: None });
         }
+        self.count_reply(from, handle.conn, copied_bytes);
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if remote.is_none() {
@@ -335,6 +342,12 @@ impl<K: Kernel> Core<K> {
             self.send_reply(from, handle, BUSY, Lsn(0));
             return None;
         }
+        if self.is_burst_exhausted(from, handle.conn) && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::READONLY) {
+            self.tracking.take_mark(from, handle);
+            self.executor.count_rejection(command, BURST_TOO_LARGE);
+            self.send_reply(from, handle, BURST_TOO_LARGE, Lsn(0));
+            return None;
+        }
         if may_wait(COMMANDS_BY_NUMBER[usize::from(command)], args) {
             self.attempt(from, handle, header.to_request(args), hash, slot);
             self.run_key_hooks();
@@ -344,13 +357,19 @@ impl<K: Kernel> Core<K> {
         let Core { kernel, executor, mesh, txn, id, .. } = self;
         (executor.noticed, executor.notices_next) = (None, is_traced);
         let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
-        let mut run = |out: &mut Vec<u8>| ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
+        let mut reply_bytes = 0;
+        let mut run = |out: &mut Vec<u8>| {
+            let start = out.len();
+            ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
+            reply_bytes = out.len() - start;
+        };
         let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
         match &mut held {
             Some(reply) => run(reply),
             None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
         }
         let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
+        self.count_reply(from, handle.conn, reply_bytes);
         self.end_tracked(from, handle, || named_keys(command, args).map(Box::from).collect());
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);

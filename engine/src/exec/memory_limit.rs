@@ -69,7 +69,7 @@ impl Executor {
         now: MonotonicNs,
         is_urgent: bool,
     ) {
-        shared.memory_pressure.update(core, &mut self.shard, budget.overhead_bytes, &self.settings, now, is_urgent);
+        shared.memory_pressure.update(core, &mut self.shard, budget.fixed_bytes, &self.settings, now, is_urgent);
         self.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));
     }
 

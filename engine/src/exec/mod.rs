@@ -17,6 +17,7 @@ pub(crate) mod monitor;
 mod namespace_limits;
 mod pause;
 pub(crate) mod pipeline;
+pub(crate) mod reply_burst;
 pub(crate) mod script;
 mod slow_commands;
 mod stores;

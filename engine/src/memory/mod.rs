@@ -7,6 +7,7 @@ mod defrag;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
 pub(crate) mod reserve;
+pub(crate) mod transient;
 
 #[doc(hidden)]
 pub use crate::compat::in_memory::*;
@@ -18,9 +19,6 @@ pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;
 use defrag::Defragmenter;
 use shards::Shard;
-
-/// Closing a client of this size updates the budget immediately. Smaller ones wait for the periodic tick.
-const CLIENT_BYTES_LARGE: usize = 16 * 1024;
 
 /// The process-wide state that the background threads read and update.
 pub(crate) trait Server: Send + Sync + 'static {
@@ -46,13 +44,13 @@ pub struct MemoryUsage {
     pub log: u64,
     /// The replication backlog.
     pub backlog: u64,
-    /// Replica output. Excluded from `maxmemory`, because propagating evictions would increase it.
+    /// Replica output.
     pub replicas: u64,
 }
 
 impl MemoryUsage {
-    /// What counts under `maxmemory`.
-    pub(crate) fn limited(&self) -> u64 {
+    /// All of it but the replicas' output.
+    pub(crate) fn without_replicas(&self) -> u64 {
         self.connections + self.kernel + self.lanes + self.log + self.backlog
     }
 
@@ -72,21 +70,24 @@ impl MemoryUsage {
 pub(crate) struct MemoryBudget {
     /// Memory used outside the shard, as of the last periodic tick.
     pub(crate) overhead_bytes: usize,
+    /// The part of it that counts toward `maxmemory`. The rest is [transient].
+    pub(crate) fixed_bytes: usize,
+    /// The least that the I/O backend has used. The rest depends on the traffic.
+    kernel_bytes_min: Option<usize>,
     pub(crate) defrag: Defragmenter,
 }
 
 impl MemoryBudget {
+    /// Takes a new measurement. `retained_bytes` is the overhead that follows from the data and the settings, and not from the traffic.
+    pub(crate) fn update(&mut self, usage: &MemoryUsage, retained_bytes: usize) {
+        let kernel_bytes = self.kernel_bytes_min.unwrap_or(usize::MAX).min(usage.kernel as usize);
+        self.kernel_bytes_min = Some(kernel_bytes);
+        self.overhead_bytes = usage.without_replicas() as usize;
+        self.fixed_bytes = kernel_bytes + retained_bytes;
+    }
+
     /// This core's current usage.
     pub(crate) fn used_bytes(&self, shard: &Shard) -> u64 {
         (shard.used_bytes() + self.overhead_bytes) as u64
-    }
-
-    /// Releases the memory of a closed client. Returns whether the budget changed.
-    pub(crate) fn release_client(&mut self, bytes: usize) -> bool {
-        let is_large = bytes >= CLIENT_BYTES_LARGE;
-        if is_large {
-            self.overhead_bytes = self.overhead_bytes.saturating_sub(bytes);
-        }
-        is_large
     }
 }

@@ -76,7 +76,7 @@ struct Usage {
 }
 
 impl MemoryPressure {
-    /// Publishes a core's usage and gives its stores new allowances. `overhead_bytes` is its memory outside the shard.
+    /// Publishes a core's usage and gives its stores new allowances. `overhead_bytes` is its charged memory outside the shard.
     /// The plan may be up to 50 ms old, unless `is_urgent`.
     pub(crate) fn update(
         &self,

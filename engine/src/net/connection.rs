@@ -1,7 +1,7 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
 use crate::net::read_buffer::ReadBuffer;
-use crate::net::shared_output::SharedOutput;
+use crate::net::shared_output::{EarlyValues, SharedOutput};
 use crate::net::tls::Session;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{Message, Subscriber};
@@ -62,8 +62,10 @@ pub struct Connection {
     pub partial: Option<Box<Partial>>,
     /// Replies that are complete and wait for the socket.
     pub output: Vec<u8>,
-    /// A large value that is sent before `output`.
+    /// Large values, and the replies between them, that are sent before `output`.
     pub(crate) shared_output: Option<Box<SharedOutput>>,
+    /// Large values of the replies in `pending`. Boxed to keep idle connections small.
+    pub(super) early_values: Option<Box<EarlyValues>>,
     /// It is in the list of [active connections](crate::net::census).
     pub(super) is_active: bool,
     /// An asynchronous send is in flight.
@@ -363,6 +365,7 @@ impl Connection {
             partial: None,
             output: Vec::new(),
             shared_output: None,
+            early_values: None,
             is_active: false,
             sending: false,
             progress: now,
@@ -663,6 +666,9 @@ impl Connection {
             };
             self.pending.pop_front();
             self.pending_bytes -= reply.len();
+            if self.early_values.is_some() {
+                self.release_early_value();
+            }
             self.output.extend_from_slice(&reply);
             self.sequence_front = self.sequence_front.wrapping_add(1);
         }

@@ -44,7 +44,7 @@ impl ClientMemory {
 
     /// The size and ID of the largest client that may be evicted.
     fn largest(&self, clients: &Clients) -> Option<(usize, ConnId)> {
-        let evictable = clients.iter().filter(|conn| !conn.modes.has(Modes::NO_EVICT) && !conn.modes.has(Modes::UNWEIGHED));
+        let evictable = clients.iter().filter(|conn| conn.may_be_evicted());
         let sizes = evictable.map(|conn| (self.weights.get(conn.id.index as usize).copied().unwrap_or(0), conn.id));
         sizes.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0)
     }

@@ -3,6 +3,7 @@
 mod accept;
 pub(crate) mod admission;
 mod authorize;
+mod budget;
 pub(crate) mod census;
 pub(crate) mod client_list;
 pub(crate) mod clients;

@@ -1,6 +1,6 @@
 //! Bounds the memory that a tenant's connections hold: buffers, `MULTI` queues, subscriptions, unsent messages and tracking prefixes.
 //!
-//! That memory counts toward `maxmemory` but toward no namespace, so it would otherwise evict the keys of other tenants. The bound
+//! That memory counts toward no namespace, so one tenant could otherwise use up the budget of all clients. The bound
 //! applies to users that are confined to namespaces with a `max-memory`; any other user can fill the server with keys anyway.
 
 use crate::net::clients::Clients;

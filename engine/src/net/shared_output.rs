@@ -2,10 +2,10 @@
 //!
 //! Whenever the socket is full, the next few bytes are copied and sent asynchronously. Their completion signals that there is space again.
 
-use crate::net::connection::Connection;
+use crate::net::connection::{Connection, Pending};
 use netio::{Kernel, Sent};
 use shards::command::fused::SharedBytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// How much is copied to wait for the socket.
 const COPIED_BYTES: usize = 4096;
@@ -28,6 +28,7 @@ impl Piece {
 }
 
 /// Output that precedes [`Connection::output`].
+#[derive(Default)]
 pub(crate) struct SharedOutput {
     pieces: VecDeque<Piece>,
     /// How much of the first piece has been sent.
@@ -52,6 +53,9 @@ impl SharedOutput {
     }
 }
 
+/// Large values that arrived before an earlier reply, each with its header, by sequence number. Their reply slots hold only the line ending.
+pub(crate) type EarlyValues = BTreeMap<u32, (Vec<u8>, SharedBytes)>;
+
 /// The outcome of [`Connection::flush_shared`].
 pub(super) enum Flushed {
     /// All pieces were sent. Some of the output after them may be left.
@@ -64,17 +68,50 @@ pub(super) enum Flushed {
 impl Connection {
     /// Whether [`Connection::send_shared`] may be called. TLS copies anyway, and push messages have their own order.
     pub(crate) fn may_send_shared(&self) -> bool {
-        self.shared_output.is_none() && self.tls.is_none() && self.ear.is_none()
+        self.tls.is_none() && self.ear.is_none()
     }
 
     /// Appends `more` and then `pieces` to the output. The caller must append the end of the reply as usual, so that `output` is not empty
     /// while any piece is unsent.
     pub(crate) fn send_shared(&mut self, more: &mut Vec<u8>, pieces: impl IntoIterator<Item = Piece>) {
         self.output.append(more);
-        let pieces: VecDeque<Piece> = [Piece::Owned(std::mem::take(&mut self.output))].into_iter().chain(pieces).collect();
-        let unsent_bytes = pieces.iter().map(|piece| piece.bytes().len()).sum();
-        self.shared_output = Some(Box::new(SharedOutput { pieces, sent_bytes: 0, unsent_bytes }));
+        let shared = self.shared_output.get_or_insert_default();
+        for piece in [Piece::Owned(std::mem::take(&mut self.output))].into_iter().chain(pieces) {
+            shared.unsent_bytes += piece.bytes().len();
+            shared.pieces.push_back(piece);
+        }
         self.corked_until = None;
+    }
+
+    /// Whether [`Connection::begin_shared_reply`] may be called for a reply slot.
+    pub(crate) fn may_share_reply(&self, sequence: u32) -> bool {
+        let slot = self.pending.get(sequence.wrapping_sub(self.sequence_front) as usize);
+        self.may_send_shared() && matches!(slot, Some(Pending::Owed))
+    }
+
+    /// Begins a reply with a header and a value that is not copied. The caller must then fill its slot with the line ending.
+    pub(crate) fn begin_shared_reply(&mut self, sequence: u32, mut header: Vec<u8>, value: SharedBytes) {
+        self.adapt_window(value.len());
+        if self.is_next_reply(sequence) {
+            return self.send_shared(&mut header, [Piece::Shared(value)]);
+        }
+        self.pending_bytes += header.len() + value.len();
+        self.early_values.get_or_insert_default().insert(sequence, (header, value));
+    }
+
+    /// Outputs the early value of the reply at [`Connection::sequence_front`], if it has one.
+    #[cold]
+    pub(super) fn release_early_value(&mut self) {
+        let Some((mut header, value)) = self.early_values.as_mut().and_then(|values| values.remove(&self.sequence_front)) else { return };
+        self.early_values.take_if(|values| values.is_empty());
+        self.pending_bytes -= header.len() + value.len();
+        // The client may have subscribed meanwhile.
+        if self.may_send_shared() {
+            self.send_shared(&mut header, [Piece::Shared(value)]);
+        } else {
+            self.output.extend_from_slice(&header);
+            self.output.extend_from_slice(&value);
+        }
     }
 
     /// The unsent part of the shared output.

@@ -450,9 +450,6 @@ impl<K: Kernel> Core<K> {
             tls.close(&mut close_notify);
             let _ = self.kernel.send(id, &close_notify);
         }
-        if self.memory.release_client(closed.as_ref().map_or(0, |conn| conn.memory_bytes())) {
-            self.apply_memory_settings();
-        }
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
             self.executor.quotas.leave(conn.db);
         }

@@ -439,8 +439,8 @@ impl<K: Kernel> Core<K> {
         self.monitors.set_active(self.shared.monitor_count() > 0);
         self.clients.resume_stalled_writers(&mut context!(self));
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
-        // Before memory is measured, so that the excess evicts no keys.
         self.sessions().over_quota().into_iter().for_each(|id| self.close(id));
+        self.sessions().over_budget().into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
         self.wal_tick();
         if let Some(spiller) = &mut self.spiller {
@@ -459,7 +459,7 @@ impl<K: Kernel> Core<K> {
             self.update_memory_pressure(false);
             self.timers.key_stats_tick(&mut self.executor, self.now);
             if self.timers.history_last.is_outdated(self.now_ms()) {
-                let overhead_bytes = self.memory_usage().limited();
+                let overhead_bytes = self.memory_usage().without_replicas();
                 self.timers.record_history(&context!(self), overhead_bytes);
             }
             self.snapshot_tick();

@@ -9,6 +9,7 @@
 use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
+use crate::exec::reply_burst::BURST_TOO_LARGE;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
@@ -265,6 +266,11 @@ impl<K: Kernel> Core<K> {
             drop(txn);
             return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, error));
         }
+        // Every participant must add its part to a group of pushes.
+        if self.is_burst_exhausted(conn_core, handle.conn) && txn.writers.is_empty() && txn.pushes.is_none() {
+            drop(txn);
+            return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, BURST_TOO_LARGE));
+        }
         let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
         let shard_ms = self.merge_clock(ordered_ms);
         // After a wait, the shard's clock may be later. A write cannot go back, since it is logged with its time.
@@ -291,6 +297,7 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_in(group.clone(), None);
         }
         drop(txn);
+        self.count_reply(conn_core, handle.conn, output.len());
         self.run_key_hooks_after(conn_core, handle);
         if until > Lsn(0) {
             self.after_commit(until, CommitWaiter::Part(conn_core, slot, output.clone()));

@@ -97,7 +97,8 @@ fn limit_memory(world: &mut World) {
     // By then, every core has reported its memory usage.
     world.pass(Duration::from_millis(300));
     let info = world.ask(&mut client, "INFO memory").text();
-    let used: u64 = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).expect("INFO has used_memory");
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).expect(name);
+    let used = field("used_memory:") - field("mem_not_counted_for_evict:");
     world.ask(&mut client, &format!("CONFIG SET maxmemory {}", used + 20_000));
 }
 

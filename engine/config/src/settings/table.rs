@@ -307,7 +307,7 @@ pub static SETTINGS: &[Setting] = &[
     field!("maxclients", clients_max, Count(1, U32_MAX, "connections")).summary("Maximum number of client connections across all cores."),
     Setting {
         name: "maxmemory",
-        summary: "Memory limit for data, buffers and connections; 0 means 80% of the machine's or container's memory.",
+        summary: "Memory limit for data; buffers have limits of their own. 0 means 80% of the machine's or container's memory.",
         kind: Bytes(0, u64::MAX),
         // Tools and tests write back what they read, and expect Redis's default. INFO reports the effective limit.
         get: |s| s.memory_bytes_asked.to_string(),
@@ -318,7 +318,7 @@ pub static SETTINGS: &[Setting] = &[
         }),
     },
     field!("maxmemory-clients", client_share, Text("bytes, or a percentage of maxmemory such as 5%"))
-        .summary("Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 disables."),
+        .summary("Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 selects a budget that closes only stalled ones."),
     Setting {
         name: "maxmemory-policy",
         summary: "Eviction policy when maxmemory is reached.",

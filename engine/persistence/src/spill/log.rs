@@ -120,6 +120,11 @@ impl SpillLog {
         self.lock().memory_bytes()
     }
 
+    /// The part of [`SpillLog::memory_bytes`] that grows with the data. The rest is buffers.
+    pub fn table_bytes(&self) -> usize {
+        self.lock().table_bytes()
+    }
+
     /// If an erasure was requested, has the segments with deleted entries compacted. All deleted data must have released its entries.
     pub fn begin_requested_erasure(&self) {
         let mut state = self.lock();
@@ -234,11 +239,12 @@ impl State {
         self.stats.live_bytes + self.others_live_bytes >= self.space.live_bytes_max() || self.slots.next_id().is_none()
     }
 
+    fn table_bytes(&self) -> usize {
+        self.segments.values().map(|segment| segment.entries.capacity() * size_of::<SpillId>()).sum::<usize>() + self.slots.memory_bytes()
+    }
+
     fn memory_bytes(&self) -> usize {
-        self.segments.values().map(|segment| segment.entries.capacity() * size_of::<SpillId>()).sum::<usize>()
-            + self.slots.memory_bytes()
-            + self.reads.memory_bytes()
-            + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
+        self.table_bytes() + self.reads.memory_bytes() + self.blocks.iter().map(|block| block.bytes.capacity()).sum::<usize>()
     }
 
     fn block_of(&self, Location { segment, offset, .. }: Location) -> Option<&Block> {

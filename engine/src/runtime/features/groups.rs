@@ -89,7 +89,8 @@ impl<K: Kernel> Core<K> {
         if request.service == regions::SERVICE {
             return self.with_regions(|regions| regions.answer(request));
         }
-        let capacity = self.shared.spill.add_to((self.shared.memory_bytes(), self.executor.settings.memory_bytes_max));
+        let capacity =
+            self.shared.spill.add_to((self.shared.memory_accounts.charged_bytes() as u64, self.executor.settings.memory_bytes_max));
         let next = self.placement.partitions_of(self.id).end;
         let Some((action, responder)) = self.with_groups(|groups| groups.on_request(request, capacity)) else { return };
         let outcome = match action {

@@ -53,7 +53,7 @@ impl<K: Kernel> Core<K> {
         }
         let orphans = indexes.sync(&self.shared.catalog, is_loading, &mut self.executor.shard, self.shared.key_seed, now);
         let Executor { shard, settings, quotas, .. } = &self.executor;
-        indexes.limit_backfills(settings, || self.publish_memory_usage(), |db| quotas.excess_bytes(shard, db, None));
+        indexes.limit_backfills(settings, || self.publish_charged_memory(), |db| quotas.excess_bytes(shard, db, None));
         self.indexes = indexes;
         for orphan in orphans {
             self.with_indexes(|indexes| indexes.fail_without_index(&orphan.context));

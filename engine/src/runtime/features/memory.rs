@@ -43,7 +43,12 @@ impl<K: Kernel> Core<K> {
     /// Measures this core's overhead and applies the memory settings.
     pub(crate) fn share_memory(&mut self) {
         self.mesh.trim_spare();
-        self.memory.overhead_bytes = self.memory_usage().limited() as usize;
+        let usage = self.memory_usage();
+        let spill_table_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().table_bytes());
+        // Beyond its configured size, the backlog holds writes that are on their way to it.
+        let backlog_bytes = self.replication.backlog_bytes().min(self.executor.settings.backlog_bytes);
+        self.memory.update(&usage, spill_table_bytes + backlog_bytes);
+        self.shared.memory_accounts.publish_clients(self.id, usage.connections as usize);
         self.apply_memory_settings();
     }
 
@@ -94,11 +99,11 @@ impl<K: Kernel> Core<K> {
         if !self.transfer.is_available() {
             return;
         }
-        let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
+        let (now, fixed_bytes) = (self.now_ms(), self.memory.fixed_bytes);
         // A replica keeps what its primary keeps, and never evicts.
         let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.executor.settings.memory_bytes_max };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
-        shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
+        shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), fixed_bytes, now);
         if !self.is_loading() || self.spiller.is_some() {
             let shard = &mut self.executor.shard;
             self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
@@ -135,6 +140,13 @@ impl<K: Kernel> Core<K> {
 
     /// Publishes this core's current usage, and returns the server's.
     pub(crate) fn publish_memory_usage(&self) -> u64 {
+        self.shared.memory_accounts.publish_charged(self.id, self.executor.shard.used_bytes(), self.memory.fixed_bytes);
         self.shared.publish_memory(self.id, self.memory.used_bytes(&self.executor.shard))
+    }
+
+    /// Like [`Core::publish_memory_usage`], but returns only what counts toward `maxmemory`.
+    pub(crate) fn publish_charged_memory(&self) -> u64 {
+        self.publish_memory_usage();
+        self.shared.memory_accounts.charged_bytes() as u64
     }
 }

@@ -112,7 +112,7 @@ impl<K: Kernel> Core<K> {
                 self.run_key_hooks();
             }
         }
-        let memory = (self.publish_memory_usage(), max);
+        let memory = (self.publish_charged_memory(), max);
         let (used, max) = if self.shared.spill.has_relief() { self.shared.spill.add_to(memory) } else { memory };
         let fits = import.check_memory(used, max, can_evict);
         if let Some(clock_ms) = import.clock_ms.filter(|_| fits.is_ok()) {

@@ -56,8 +56,7 @@ impl Server {
     }
 
     fn info(&mut self, field: &str) -> i64 {
-        let text = self.world.ask(&mut self.neighbor, "INFO memory").text();
-        text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()).expect(field)
+        info_field(&self.world.ask(&mut self.neighbor, "INFO memory").text(), field)
     }
 
     fn field(&mut self, line: &str, name: &str) -> i64 {
@@ -67,7 +66,11 @@ impl Server {
 
     /// The memory that the limit applies to.
     fn used(&mut self) -> i64 {
-        if self.limit == Limit::Server { self.info("used_memory") } else { self.field("NAMESPACE INFO 1", "memory") }
+        if self.limit == Limit::Namespace {
+            return self.field("NAMESPACE INFO 1", "memory");
+        }
+        let text = self.world.ask(&mut self.neighbor, "INFO memory").text();
+        info_field(&text, "used_memory") - info_field(&text, "mem_not_counted_for_evict")
     }
 
     fn set_limit(&mut self, bytes: i64) {
@@ -108,6 +111,10 @@ impl Server {
     fn assert_cache_is_intact(&mut self) {
         assert_eq!(self.world.ask(&mut self.neighbor, "DBSIZE").integer(), CACHE_KEYS);
     }
+}
+
+fn info_field(text: &str, field: &str) -> i64 {
+    text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()).expect(field)
 }
 
 fn is_oom(reply: &Value) -> bool {
@@ -526,7 +533,7 @@ fn deleting_versioned_keys_frees_unretained_history() {
             server.run(if keeps_all { "KV.RETENTION REVISIONS 0" } else { "KV.STATUS" });
             server.leave_free(MIB);
             assert!((0..100).any(|key| is_oom(&server.call(&format!("KV.PUT k{key} {}", "x".repeat(30_000))))));
-            // The client's buffers may have caused the refusal.
+            // Deleting must work even well above the limit.
             server.leave_free(-100 * KIB);
             assert!(server.is_full());
             let revision = server.run("KV.DEL k PREFIX").parts()[0].integer();

@@ -3,6 +3,7 @@
 mod collections;
 mod pipelines;
 mod spill;
+mod transient;
 
 use netio::sim::{Rng, SimOptions};
 use simulation::history::{Operation, apply, explain};
