@@ -26,6 +26,7 @@ use crate::txn::one_hop::WriteAdmission;
 use auth::Access;
 use auth::audit::Audit;
 use base::slot_map::{CoreId, SlotMap};
+use config::certificates::CertificateExpiries;
 use config::settings::{LatestSettings, Settings};
 use netio::{MonotonicNs, WallMs};
 use persistence::archive::Archive;
@@ -77,6 +78,9 @@ pub struct SharedState {
     pub accesses: Audit,
     /// When memory and the disk will be full.
     pub outlook: CapacityForecast,
+    /// When the TLS certificates expire.
+    #[doc(hidden)]
+    pub certificates: CertificateExpiries,
     /// The last hour of the main metrics.
     pub(crate) history: MetricsHistory,
     pub(crate) sql: SqlMetrics,
@@ -203,6 +207,7 @@ impl SharedState {
             audit: Audit::default(),
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
+            certificates: CertificateExpiries::default(),
             history: MetricsHistory::default(),
             sql: SqlMetrics::default(),
             custom_metrics: CustomMetrics::default(),

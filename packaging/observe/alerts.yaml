@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been loading data for 15 minutes"
           description: "INFO persistence shows progress and the estimated time remaining."
+      - alert: CorewheelCertificateExpiresSoon
+        expr: corewheel_certificate_expiry_time_seconds - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in {{ $labels.setting }} of {{ $labels.instance }} has expired, or expires within a week"
+          description: "New TLS connections fail once it has expired. Replace its files; the server reloads them."
       - alert: CorewheelMemoryNearlyFull
         expr: corewheel_memory_used_bytes / corewheel_memory_max_bytes > 0.9 unless on (job, instance) corewheel_spill_capacity_bytes
         for: 10m

@@ -45,6 +45,7 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     }
     memory_pressure(info, &mut found);
     connections(info, &mut found);
+    expired_certificates(info, &mut found);
     if info.get("replica_set_role").is_some() {
         replica_set(info, &mut found);
     } else {
@@ -98,6 +99,22 @@ fn connections(info: &Info, found: &mut Vec<Problem>) {
         let what = format!("CPU is saturated on core {}", saturated.join(", "));
         let fix = "find expensive commands with `corewheel top`; add cores if all are busy".to_owned();
         found.push(Problem { what, fix });
+    }
+}
+
+/// The remedy for a certificate that expires.
+pub(crate) const RENEW_CERTIFICATE: &str = "replace its files with renewed ones; the server reloads them";
+
+/// The setting of each certificate, and the seconds until it expires by the server's clock.
+pub(crate) fn certificate_lifetimes(info: &Info) -> impl Iterator<Item = (&str, f64)> {
+    let now_s = info.number("server_time_usec").map(|now_us| now_us / 1e6);
+    info.numbered("certificate").filter_map(move |(_, row)| Some((row.get("setting")?, row.number("expires_at")? - now_s?)))
+}
+
+fn expired_certificates(info: &Info, found: &mut Vec<Problem>) {
+    for (setting, _) in certificate_lifetimes(info).filter(|(_, left_s)| *left_s <= 0.0) {
+        let what = format!("the certificate in {setting} has expired, so new TLS connections fail");
+        found.push(Problem { what, fix: RENEW_CERTIFICATE.to_owned() });
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod archive;
 pub mod args;
 pub mod catalog;
+pub mod certificates;
 pub mod compression;
 pub mod durability;
 mod error;

@@ -212,6 +212,9 @@ impl View {
         if let Some(socket) = &settings.unix_socket {
             fields!(text, "listener1": format_args!("name=unix,bind={}", socket.display()));
         }
+        for (number, (setting, expiry_s)) in ctx.shared().certificates.get().into_iter().enumerate() {
+            let _ = write!(text, "certificate{number}:setting={setting},expires_at={expiry_s}\r\n");
+        }
     }
 
     fn write_clients<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {

@@ -57,6 +57,8 @@ fn collect_process<K: Kernel>(ctx: &CommandContext<'_, K>, out: &mut Scrape) {
     out.add(catalog::PROCESS_CPU_SECONDS_TOTAL, Sample::Float(times[0] + times[1]));
     out.add(catalog::PROCESS_RESIDENT_MEMORY_BYTES, base::host_memory::resident_bytes());
     out.add(catalog::LOADING, u8::from(ctx.is_loading()));
+    let expiries = ctx.shared().certificates.get().into_iter();
+    out.add_each(catalog::CERTIFICATE_EXPIRY_TIME_SECONDS, expiries.map(|(setting, expiry_s)| (setting, Sample::Float(expiry_s as f64))));
 }
 
 fn collect_cores(cores: &[CoreStats], out: &mut Scrape) {

@@ -32,7 +32,7 @@ struct PendingEvent {
 impl PendingEvent {
     fn new<K: Kernel>(cx: &WorkerContext<'_, K>, conn: &Connection, db: Option<u16>, what: Vec<String>) -> PendingEvent {
         let handle = ReplyHandle { conn: conn.id, sequence: conn.sequence_next() };
-        // The process sends itself commands only when a signal makes it reload its settings.
+        // The process sends itself commands only to reload its settings or its certificates.
         let is_own = conn.is_gateway() && conn.origin().is_none();
         let (user, from) = if is_own {
             (Vec::new(), "a signal".to_owned())

@@ -1,8 +1,8 @@
 //! The diagnostic checks. Each maps collected facts to a finding with the measured value, the reason it matters and a fix.
 
 use super::facts::{Disk, Facts, Machine};
-use crate::format::{bytes, percent};
-use crate::health::problems;
+use crate::format::{bytes, percent, span};
+use crate::health::{RENEW_CERTIFICATE, certificate_lifetimes, problems};
 use crate::tune::{State, TunerResult};
 use serde::Serialize;
 
@@ -45,7 +45,7 @@ pub(super) fn finding(
 
 /// Runs all checks, skipping those whose inputs are unavailable.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let checks = [backend, memory_limit, cold_data, access, durability, files];
+    let checks = [backend, memory_limit, cold_data, access, certificates, durability, files];
     let now = problems(&facts.info).into_iter().map(|problem| Finding {
         check: "health",
         verdict: Verdict::Bad,
@@ -136,6 +136,19 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
         return good(CHECK, measured);
     };
     finding(CHECK, verdict, measured, reason, fix)
+}
+
+/// The certificate that expires next. Those that have expired are health problems.
+fn certificates(facts: &Facts) -> Option<Finding> {
+    const WARNING_S: f64 = 7.0 * 86_400.0;
+    const CHECK: &str = "certificates";
+    let valid = certificate_lifetimes(&facts.info).filter(|(_, left_s)| *left_s > 0.0);
+    let (setting, left_s) = valid.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+    let measured = format!("the certificate in {setting} expires in {}", span(left_s as u64));
+    if left_s < WARNING_S {
+        return finding(CHECK, Verdict::Advice, measured, "New TLS connections will then fail.", RENEW_CERTIFICATE);
+    }
+    good(CHECK, measured)
 }
 
 /// Whether every TCP port requires a client certificate. Only Corewheel has `http-plain`.

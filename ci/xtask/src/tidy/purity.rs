@@ -42,6 +42,7 @@ const PURE: &[Pure] = &[
             // Tests that start the binary or read generated documents.
             "engine/tests/",
             // The program, and reading the configuration.
+            "engine/src/bin/corewheel/certificates.rs",
             "engine/src/bin/corewheel/daemon.rs",
             "engine/src/bin/corewheel/demo",
             "engine/src/bin/corewheel/force_recover.rs",
@@ -50,6 +51,7 @@ const PURE: &[Pure] = &[
             "engine/src/bin/corewheel/main.rs",
             "engine/config/src/args/mod.rs",
             "engine/config/src/args/warnings.rs",
+            "engine/config/src/certificates.rs",
             "engine/config/src/redis_conf/tests.rs",
             "engine/config/src/replica_set/",
             "engine/config/src/settings/bind.rs",

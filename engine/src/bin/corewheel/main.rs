@@ -5,6 +5,7 @@
 extern crate client;
 
 mod admin_client;
+mod certificates;
 mod cluster_backups;
 mod config_command;
 mod connect;
@@ -297,6 +298,9 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     }
     if let Err(error) = capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
+    }
+    if let Err(error) = certificates::watch(server.shared.clone(), server.settings.clone()) {
+        tracing::warn!(%error, "cannot start the certificate thread; reload renewed certificates with SIGHUP");
     }
     let archiver = match archive.map(|archive| Archiver::begin(archive, server.shared.clone())).transpose() {
         Ok(archiver) => archiver,

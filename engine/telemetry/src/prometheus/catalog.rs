@@ -30,6 +30,8 @@ metrics! {
     PROCESS_CPU_SECONDS_TOTAL: Counter "process_cpu_seconds_total" [] "User and system CPU time.";
     PROCESS_RESIDENT_MEMORY_BYTES: Gauge "process_resident_memory_bytes" [] "Resident set size.";
     LOADING: Gauge "corewheel_loading" [] "1 while the data set is loading.";
+    CERTIFICATE_EXPIRY_TIME_SECONDS: Gauge "corewheel_certificate_expiry_time_seconds" [setting]
+        "When the TLS certificate in the file of this setting expires, as a Unix timestamp.";
     CORE_BUSY_SECONDS_TOTAL: Counter "corewheel_core_busy_seconds_total" [core] "Time spent working, excluding idle polling.";
     CORE_UTILIZATION_RATIO: Gauge "corewheel_core_utilization_ratio" [core] "Recent fraction of time spent working.";
     CORE_TURNS_TOTAL: Counter "corewheel_core_turns_total" [core] "Event-loop iterations.";
