@@ -3,7 +3,7 @@
 use crate::exec::executor::Executor;
 use crate::memory::MemoryBudget;
 use crate::memory::pressure::Scope;
-use crate::memory::reserve::{WRITE_BYTES_MIN, allocation_of, server_write_bytes_max};
+use crate::memory::reserve::{WRITE_BYTES_MIN, allocation_of};
 use crate::shared_state::SharedState;
 use base::request::Job;
 use base::slot_map::CoreId;
@@ -32,7 +32,7 @@ impl Executor {
         if properties.padded_bytes(args) > STRING_BYTES_MAX as u64 {
             return false;
         }
-        let bytes_max = server_write_bytes_max(&self.settings, self.shard.spills());
+        let bytes_max = self.quotas.reserves().server_write_bytes_max(&self.settings, self.shard.spills());
         properties.stores_more_than(bytes_max, &self.shard, args, db, now) && allocation_of(command, args) == Allocation::Full
     }
 
@@ -70,6 +70,7 @@ impl Executor {
         is_urgent: bool,
     ) {
         shared.memory_pressure.update(core, &mut self.shard, budget.fixed_bytes, &self.settings, now, is_urgent);
+        self.quotas.reserves().set_fixed_bytes(shared.memory_accounts.fixed_bytes());
         self.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));
     }
 

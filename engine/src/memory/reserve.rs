@@ -11,6 +11,7 @@ use shards::command::{Command, Flags};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 const RESERVE_DIVISOR: usize = 16;
@@ -25,14 +26,19 @@ const SPILLED_WRITE_BYTES_MIN: u64 = 16 << 20;
 /// A write must leave this fraction of `maxmemory` to tables and to the rounding of its allocations.
 const WRITE_MARGIN_DIVISOR: u64 = 16;
 
-/// The limit and the smallest excess of each scope that is over its limit. All cores share it.
+/// What admission knows of the limits. All cores share it.
 #[derive(Debug, Default)]
-pub(crate) struct Reserves(Mutex<BTreeMap<Scope, (usize, usize)>>);
+pub(crate) struct Reserves {
+    /// The limit and the smallest excess of each scope that is over its limit.
+    scopes: Mutex<BTreeMap<Scope, (usize, usize)>>,
+    /// The part of `maxmemory` that no eviction frees.
+    fixed_bytes: AtomicUsize,
+}
 
 impl Reserves {
     /// Whether a scope that exceeds `limit` by `excess` bytes has used up its reserve.
     pub(crate) fn is_exhausted(&self, scope: Scope, limit: usize, excess: usize) -> bool {
-        let mut scopes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scopes = self.scopes.lock().unwrap_or_else(PoisonError::into_inner);
         let (known_limit, excess_min) = scopes.entry(scope).or_insert((limit, excess));
         *excess_min = if std::mem::replace(known_limit, limit) == limit { excess.min(*excess_min) } else { excess };
         excess - *excess_min > reserve_bytes(scope, limit)
@@ -40,7 +46,23 @@ impl Reserves {
 
     /// Forgets the scopes that are within their limit again.
     pub(crate) fn retain(&self, is_over_limit: impl Fn(Scope) -> bool) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|scope, _| is_over_limit(*scope));
+        self.scopes.lock().unwrap_or_else(PoisonError::into_inner).retain(|scope, _| is_over_limit(*scope));
+    }
+
+    /// Sets the fixed overhead of all cores.
+    pub(crate) fn set_fixed_bytes(&self, bytes: usize) {
+        self.fixed_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The largest command or transaction that the server accepts. A larger one would evict every other key, and then its own.
+    pub(crate) fn server_write_bytes_max(&self, settings: &Settings, has_disk_tier: bool) -> u64 {
+        // A replica must apply whatever its primary has accepted.
+        if settings.memory_bytes_max == 0 || settings.origin.is_some() {
+            return u64::MAX;
+        }
+        let capacity = settings.memory_bytes_max.saturating_sub(self.fixed_bytes.load(Ordering::Relaxed) as u64);
+        let bytes_min = if has_disk_tier { SPILLED_WRITE_BYTES_MIN } else { WRITE_BYTES_MIN };
+        (capacity - capacity / WRITE_MARGIN_DIVISOR).max(bytes_min)
     }
 }
 
@@ -67,15 +89,4 @@ pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
 /// The largest command or transaction that a namespace accepts under its `max-memory`, however empty it is.
 pub(crate) fn write_bytes_max(namespace: &Namespace) -> u64 {
     if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(WRITE_BYTES_MIN) }
-}
-
-/// The same under `maxmemory`. A larger one would evict every other key, and then its own.
-pub(crate) fn server_write_bytes_max(settings: &Settings, has_disk_tier: bool) -> u64 {
-    let limit = settings.memory_bytes_max;
-    // A replica must apply whatever its primary has accepted.
-    if limit == 0 || settings.origin.is_some() {
-        return u64::MAX;
-    }
-    let bytes_min = if has_disk_tier { SPILLED_WRITE_BYTES_MIN } else { WRITE_BYTES_MIN };
-    (limit - limit / WRITE_MARGIN_DIVISOR).max(bytes_min)
 }

@@ -12,7 +12,7 @@ use super::{Replies, Transaction};
 use crate::condition::Condition;
 use crate::exec::admission::shard::Demand;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
-use crate::memory::reserve::{reserve_bytes, server_write_bytes_max, write_bytes_max};
+use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::namespaces::rules::TOO_MUCH_MEMORY;
 use crate::net::clients::Clients;
@@ -177,7 +177,7 @@ impl Clients {
         let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
             // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
             Some(OUT_OF_MEMORY)
-        } else if bytes as u64 > server_write_bytes_max(settings, executor.shard.spills()) {
+        } else if bytes as u64 > executor.quotas.reserves().server_write_bytes_max(settings, executor.shard.spills()) {
             // The queue does not count toward `maxmemory`, so this also bounds one that only reads.
             Some(OUT_OF_MEMORY)
         } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {

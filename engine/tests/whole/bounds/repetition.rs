@@ -77,12 +77,16 @@ fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
     }
 }
 
-/// An evicting server with `limit` in force, and a client in database 1 whose neighbor has 100 keys.
-fn beside_a_cache(cores: u16, limit: &str) -> (World, Client) {
+/// An evicting server and a client in database 1 whose neighbor has 100 keys. `setting` gets a limit of `free_bytes` beyond what they use.
+fn beside_a_cache(cores: u16, setting: &str, free_bytes: u64) -> (World, Client) {
     let mut world = World::new(Recipe::new(1, cores).set("maxmemory-policy", "allkeys-lru"));
     let mut client = world.client();
     (0..100).for_each(|key| _ = world.ask(&mut client, &format!("SET {key} v")));
-    for line in [limit, "SELECT 1"] {
+    world.pass(std::time::Duration::from_millis(300));
+    let info = world.ask(&mut client, "INFO memory").text();
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).expect(name);
+    let used_bytes = if setting.ends_with(" maxmemory") { field("used_memory:") - field("mem_not_counted_for_evict:") } else { 0 };
+    for line in [&format!("{setting} {}", used_bytes + free_bytes), "SELECT 1"] {
         assert_eq!(world.ask(&mut client, line).to_string(), "+OK");
     }
     (world, client)
@@ -96,7 +100,7 @@ fn assert_nothing_was_evicted(world: &mut World) {
 #[test]
 fn a_write_larger_than_maxmemory_evicts_nothing() {
     for cores in [1, 3] {
-        let (mut world, mut client) = beside_a_cache(cores, "CONFIG SET maxmemory 2mb");
+        let (mut world, mut client) = beside_a_cache(cores, "CONFIG SET maxmemory", 2 << 20);
         let part = "v".repeat(700_000);
         for line in [
             format!("SET k {part}{part}{part}"),
@@ -133,8 +137,8 @@ fn a_json_write_is_admitted_by_all_its_copies() {
         "JSON.ARRINSERT k $..list 0",
     ];
     for cores in [1, 3] {
-        for limit in ["CONFIG SET maxmemory 4mb", "NAMESPACE CONFIG 1 max-memory 4mb"] {
-            let (mut world, mut client) = beside_a_cache(cores, limit);
+        for limit in ["CONFIG SET maxmemory", "NAMESPACE CONFIG 1 max-memory"] {
+            let (mut world, mut client) = beside_a_cache(cores, limit, 4 << 20);
             call(&mut world, &mut client, &format!("JSON.SET k $ {document}"));
             for write in writes {
                 let line = format!("{write} {value}");
