@@ -104,6 +104,13 @@ class Certificates(unittest.TestCase):
             self.assertEqual(done.returncode, 1, done)
             self.assertIn("the certificate in peer-tls-cert-file has expired", done.stdout)
 
+    def test_a_private_key_is_not_taken_for_a_password(self) -> None:
+        for flag in ("--requirepass-file", "--masterauth-file"):
+            command = [COREWHEEL, "config", "check", flag, str(self.folder / "ca.key")]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn("this is a PEM file", done.stderr)
+
 
 if __name__ == "__main__":
     unittest.main()
