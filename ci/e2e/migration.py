@@ -170,6 +170,75 @@ def case_unloadable(ours: Server) -> None:
     run(ours, "FLUSHALL")
 
 
+def export_for(ours: Server, path: object, target: str, code: int = 0) -> str:
+    return tool("export", "rdb", path, "--force", "--from", url(ours), "--target", target, code=code)
+
+
+def starts(server: Server) -> bool:
+    """Whether the server can load its dump.rdb."""
+    with subprocess.Popen(server.words, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout
+        is_ready = any("Ready to accept connections" in line for line in process.stdout)
+        process.kill()
+    return is_ready
+
+
+def case_before_redis_7(ours: Server) -> None:
+    """The file has RDB version 9, and nothing that Redis 7.0 added."""
+    run(ours, "FLUSHALL; SET s v; RPUSH l a; SADD set a; ZADD z 1 a; HSET h f v; XADD x 1-1 f v")
+    with ours.client() as client:
+        assert client.call("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)") == b"lib"
+    for name in ("redis-5.0", "redis-6.2.14"):
+        target = peer("redis-7.0")
+        path = Path(target.folder.name, "dump.rdb")
+        report = export_for(ours, path, name, code=3)
+        for line in ('name=lib": functions need Redis 7.0', 'key "x" in database 0: streams need Redis 7.0', "verified: 5 keys"):
+            assert line in report, report
+        assert path.read_bytes().startswith(b"REDIS0009")
+        with target:
+            await_info(target, "\nloading:0")
+            assert run(target, "EXISTS s l set z h x") == 5 and run(target, "FUNCTION LIST") == []
+    path = Path(ours.folder.name, "old.rdb")
+    assert "verified: 6 keys" in export_for(ours, path, "redis-7.0")
+    assert "before 5.0" in export_for(ours, path, "redis-4.0", code=2)
+    for name in ("redis-7", "redis", "keydb-6.3", "valkey-9.x"):
+        assert "expected redis-MAJOR.MINOR" in export_for(ours, path, name, code=2)
+    run(ours, "FLUSHALL; FUNCTION FLUSH")
+
+
+def case_high_databases(_: Server) -> None:
+    with Server([PROGRAM, "server"], extra=["--databases", "17"]) as ours:
+        for db, is_loadable in ((15, True), (16, False)):
+            run(ours, f"FLUSHALL; SELECT {db}; SET s v")
+            target = peer("valkey-9.1")
+            report = export_for(ours, Path(target.folder.name, "dump.rdb"), "valkey-9.1")
+            assert ("verified" in report) == is_loadable and ("higher `databases` setting" in report) != is_loadable, report
+            assert starts(target) == is_loadable
+        target = peer("valkey-9.1", "--databases", "17")
+        export_for(ours, Path(target.folder.name, "dump.rdb"), "valkey-9.1")
+        assert starts(target)
+        assert "verified" in export_for(ours, Path(ours.folder.name, "own.rdb"), "corewheel")
+
+
+def case_lua_server_object(ours: Server) -> None:
+    """Only Valkey defines `server`. An export is verified exactly if its target starts."""
+    run(ours, "FLUSHALL")
+    for code, needs_valkey in [
+        ("server.register_function('f', function() end)", True),
+        ("local api = server\napi.register_function('f', function() end)", True),
+        ("-- not server.register_function\nredis.register_function('f', function() return 'server.register_function' end)", False),
+    ]:
+        with ours.client() as client:
+            assert client.call("FUNCTION", "LOAD", "REPLACE", f"#!lua name=lib\n{code}") == b"lib"
+        for name in PEERS:
+            target = peer(name)
+            report = export_for(ours, Path(target.folder.name, "dump.rdb"), name)
+            is_loadable = name.startswith("valkey") or not needs_valkey
+            assert ("verified" in report) == is_loadable and ("Lua object `server`" in report) != is_loadable, (name, code, report)
+            assert starts(target) == is_loadable, (name, code)
+    run(ours, "FUNCTION FLUSH")
+
+
 def case_cluster_source(ours: Server) -> None:
     with peer("valkey-9.1", "--cluster-enabled", "yes", "--cluster-port", str(reserve_ports())) as source:
         export = ["export", "jsonl", Path(source.folder.name, "keys.jsonl"), "--force", "--from", url(source)]
@@ -302,6 +371,7 @@ def case_text(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
-             case_text, case_retention, case_lagging_replica, case_unloadable, case_cluster_source]
+             case_text, case_retention, case_lagging_replica, case_unloadable, case_before_redis_7, case_high_databases,
+             case_lua_server_object, case_cluster_source]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

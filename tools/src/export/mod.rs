@@ -3,6 +3,7 @@
 //! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read back before it is renamed into place.
 
 pub(crate) mod formats;
+mod lua;
 mod omitted;
 mod target;
 
@@ -114,8 +115,8 @@ pub fn run(options: ExportOptions) -> ExitCode {
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
         // Only Corewheel loads the text formats.
-        let target = if options.format == Format::Rdb { options.target.unwrap_or(Target::DEFAULT) } else { Target::Corewheel };
-        let sink = Sink::begin(options.format, target.dialect(), options.dump_column, output)
+        let target = if options.format == Format::Rdb { options.target.unwrap_or(Target::DEFAULT) } else { Target::COREWHEEL };
+        let sink = Sink::begin(options.format, target.dialect, options.dump_column, output)
             .map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
         let caveat = match options.format {
             Format::Rdb if options.target.is_none() => Some(Caveat::Dialect),

@@ -1,5 +1,6 @@
 //! The server that will load an RDB export. One item that it cannot read stops it from loading the whole file.
 
+use super::lua;
 use crate::value::Value;
 use shards::Kind;
 use shards::rdb::Dialect;
@@ -11,7 +12,13 @@ const DATABASES_DEFAULT: u32 = 16;
 type Version = (u32, u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) struct Target {
+    server: Server,
+    pub(super) dialect: Dialect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Server {
     Corewheel,
     Redis(Version),
     Valkey(Version),
@@ -28,44 +35,38 @@ pub(super) enum Support {
 }
 
 impl Target {
-    pub(super) const DEFAULT: Target = Target::Redis((7, 4));
+    pub(super) const DEFAULT: Target = Target { server: Server::Redis((7, 4)), dialect: Dialect::Redis7 };
+    pub(super) const COREWHEEL: Target = Target { server: Server::Corewheel, dialect: Dialect::Redis7 };
 
     pub(super) fn parse(text: &str) -> Result<Target, &'static str> {
+        const EXPECTED: &str = "expected redis-MAJOR.MINOR, valkey-MAJOR.MINOR or corewheel";
         if text == "corewheel" {
-            return Ok(Target::Corewheel);
+            return Ok(Target::COREWHEEL);
         }
-        let (server, version) = text.split_once('-').unwrap_or_default();
-        let mut numbers = version.split('.').map_while(|number| number.parse().ok());
-        match (server, numbers.next().zip(numbers.next())) {
-            ("redis", Some(version)) if version < (5, 0) => Err("Redis before 5.0 cannot load an export"),
-            ("redis", Some(version)) => Ok(Target::Redis(version)),
-            ("valkey", Some(version)) => Ok(Target::Valkey(version)),
-            _ => Err("expected redis-MAJOR.MINOR, valkey-MAJOR.MINOR or corewheel"),
-        }
-    }
-
-    pub(super) fn dialect(self) -> Dialect {
-        let (server, (major, minor)) = match self {
-            Target::Corewheel => return Dialect::default(),
-            Target::Redis(version) => ("redis", version),
-            Target::Valkey(version) => ("valkey", version),
+        let (name, version_text) = text.split_once('-').ok_or(EXPECTED)?;
+        let mut numbers = version_text.split('.').map_while(|number| number.parse().ok());
+        let server = match (name, numbers.next().zip(numbers.next())) {
+            ("redis", Some(version)) if version < (5, 0) => return Err("Redis before 5.0 cannot load an export"),
+            ("redis", Some(version)) => Server::Redis(version),
+            ("valkey", Some(version)) => Server::Valkey(version),
+            _ => return Err(EXPECTED),
         };
-        Dialect::of(server, &format!("{major}.{minor}")).expect("both servers have a dialect at every version")
+        Ok(Target { server, dialect: Dialect::of(name, version_text).ok_or(EXPECTED)? })
     }
 
     pub(super) fn database_condition(self, db: u32) -> Option<&'static str> {
-        let needs_setting = db >= DATABASES_DEFAULT && self != Target::Corewheel;
+        let needs_setting = db >= DATABASES_DEFAULT && self.server != Server::Corewheel;
         needs_setting.then_some("databases from 16 on need a higher `databases` setting")
     }
 
     pub(super) fn library(self, code: &[u8]) -> Support {
         let is_lua = code.get(..5).is_some_and(|engine| engine.eq_ignore_ascii_case(b"#!lua"));
-        match self {
-            Target::Corewheel => Support::Always,
+        match self.server {
+            Server::Corewheel => Support::Always,
             _ if !is_lua => Support::Never("WebAssembly libraries need Corewheel"),
-            Target::Redis(version) if version < (7, 0) => Support::Never("functions need Redis 7.0"),
-            // The script may define that name itself.
-            Target::Redis(_) if String::from_utf8_lossy(code).contains("server.register_function") => {
+            Server::Redis(version) if version < (7, 0) => Support::Never("functions need Redis 7.0"),
+            // The library may define a variable of that name itself.
+            Server::Redis(_) if lua::uses_variable(code, b"server") => {
                 Support::Conditional("Redis does not define the Lua object `server`, which a library uses")
             }
             _ => Support::Always,
@@ -73,10 +74,10 @@ impl Target {
     }
 
     pub(super) fn value(self, value: &Value<'_>) -> Support {
-        let (has_streams, has_field_ttls) = match self {
-            Target::Corewheel => return Support::Always,
-            Target::Redis(version) => (version >= (7, 0), version >= (7, 4)),
-            Target::Valkey(version) => (true, version >= (9, 0)),
+        let (has_streams, has_field_ttls) = match self.server {
+            Server::Corewheel => return Support::Always,
+            Server::Redis(version) => (version >= (7, 0), version >= (7, 4)),
+            Server::Valkey(version) => (true, version >= (9, 0)),
         };
         match value {
             Value::Json(_) => Support::Conditional("JSON documents need a JSON module"),
