@@ -11,12 +11,13 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.replica_set import Node, wait_for
 from judge.sharded import ShardedCluster, key_in
 
 COREWHEEL = os.environ["COREWHEEL"]
@@ -107,6 +108,33 @@ def check_pause_is_bounded(cluster: ShardedCluster) -> None:
         wait_for("the script to end", lambda: other.call("SCRIPT", "KILL"))
 
 
+def check_http_needs_permission(cluster: ShardedCluster, store: Path) -> None:
+    """The permission to back up one node does not extend to the cluster, whichever group is asked."""
+    cluster.first.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "~*", "-replicaset|backup")
+    before = set(store.glob("cluster/*.json"))
+    for node in (group.leader() for group in cluster.groups.values()):
+
+        def is_listing_allowed(node: Node = node) -> bool:
+            return node.http("GET", "/v1/backups", login="saver:secret")[0] == HTTPStatus.OK
+
+        wait_for("the user", is_listing_allowed)
+        status, body = node.http("POST", "/v1/backups", login="saver:secret")
+        assert status == HTTPStatus.FORBIDDEN and "replicaset|backup" in json.dumps(body), (status, body)
+        listed = node.http("GET", "/v1/backups")[1]
+        assert not listed["is_under_way"] and not listed.get("failure"), listed
+    assert set(store.glob("cluster/*.json")) == before
+    cluster.first.call("ACL", "SETUSER", "saver", "+replicaset|backup")
+    status, body = cluster.first.leader().http("POST", "/v1/backups", login="saver:secret")
+    assert status in (HTTPStatus.CREATED, HTTPStatus.ACCEPTED), (status, body)
+    wait_for("the backup", lambda: set(store.glob("cluster/*.json")) > before)
+
+
+def check_data_directory_is_no_store(directory: Path) -> None:
+    for command in (["list"], ["prune", "--keep", "1"]):
+        done = subprocess.run([COREWHEEL, "backup", *command, "--from", directory], capture_output=True, text=True, check=False)
+        assert done.returncode == 2 and "is a data directory, not a store" in done.stderr, done
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         store, archive = Path(folder, "store"), Path(folder, "archive")
@@ -137,9 +165,11 @@ def main() -> None:
                 archivers = (cluster.first.nodes[0], other.nodes[1])
                 wait_for("the archives", lambda: all(int(resp.info(node)["archive_until_ms"]) > time_ms for node in archivers))
             finish_move(cluster)
+            check_http_needs_permission(cluster, store)
             last = back_up(cluster)
             create = [COREWHEEL, "backup", "create", "--dir", str(cluster.first.nodes[0].dir), "--to", f"{store}/groups/main"]
             wait_for("the archiver's lock", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+            check_data_directory_is_no_store(cluster.first.nodes[0].dir)
             check_pause_is_bounded(cluster)
 
         at_backup = restored_lengths(store, "--backup", backup)

@@ -7,12 +7,11 @@ use super::cluster::{Manifest, group_names, group_store, ids};
 use super::history::{catalogs, unneeded};
 use super::object::transfer;
 use super::remove;
-use super::store::Store;
+use super::store::{Store, refuse_data_directory};
 use crate::ToolError;
 use crate::progress::Progress;
 use config::args::human_bytes;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// An archiving server may replace a backup's objects while they are being copied.
 const ATTEMPTS: usize = 5;
@@ -34,9 +33,7 @@ pub(super) fn copy(from: &str, to: &str) -> Result<(), ToolError> {
     if groups.is_empty() && catalog_names(&source)?.is_empty() {
         return Err(ToolError::new(format!("there are no backups in {from}")));
     }
-    if Path::new(to).join("node").is_file() {
-        return Err(ToolError::usage(format!("{to} is a data directory, not a store; to fill one, use `corewheel restore`")));
-    }
+    refuse_data_directory(to).map_err(|error| ToolError::usage(format!("{error}; to fill one, use `corewheel restore`")))?;
     let target = Store::make(to)?;
     copy_store(&source, &target, &mut totals)?;
     for group in groups {

@@ -2,7 +2,7 @@
 
 use super::catalog::{Catalog, catalog_names};
 use super::cluster::{self, Manifest};
-use super::store::Store;
+use super::store::{Store, refuse_data_directory};
 use crate::ToolError;
 use base::clock::timestamp;
 use config::args::human_bytes;
@@ -93,6 +93,9 @@ pub(super) fn list(from: &str, json: bool) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let mut backups = node_backups(&store)?;
     backups.extend(cluster_backups(&store, from)?);
+    if backups.is_empty() {
+        refuse_data_directory(from)?;
+    }
     if !json {
         println!("{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}node", "backup", "kind", "files", "data", "stored", "until");
     }

@@ -4,14 +4,18 @@ use super::catalog::Catalog;
 use super::cluster::{Manifest, group_names, group_store, ids};
 use super::history::{Keep, catalogs, unneeded};
 use super::remove;
-use super::store::Store;
+use super::store::{Store, refuse_data_directory};
 use crate::{ToolError, now_ms};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let groups = group_names(&store)?;
-    if groups.is_empty() || !catalogs(&store)?.is_empty() {
+    let has_own_backups = !catalogs(&store)?.is_empty();
+    if groups.is_empty() && !has_own_backups {
+        refuse_data_directory(from)?;
+    }
+    if groups.is_empty() || has_own_backups {
         let parts = match from.trim_end_matches('/').rsplit_once("/groups/").filter(|(_, group)| !group.contains('/')) {
             Some((cluster, group)) => parts_in(group, &manifests(&Store::open(cluster)?)?),
             None => BTreeSet::new(),

@@ -3,6 +3,7 @@
 use super::dir_store::DirStore;
 use crate::ToolError;
 use base::clock::timestamp;
+use persistence::data_dir::DataDir;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -18,6 +19,12 @@ pub(super) fn is_node_folder(name: &str) -> bool {
 pub(super) fn is_in_backup(path: &str) -> bool {
     let mut parts = path.split('/');
     parts.next().is_some_and(is_node_folder) && parts.next().is_some_and(timestamp::is_name)
+}
+
+/// A data directory is easily given in place of a store, and would pass for an empty one.
+pub(super) fn refuse_data_directory(address: &str) -> Result<(), ToolError> {
+    let is_data_directory = DataDir::new(address).node().is_file();
+    if is_data_directory { Err(ToolError::usage(format!("{address} is a data directory, not a store"))) } else { Ok(()) }
 }
 
 /// The lock that any writer to the store must hold.

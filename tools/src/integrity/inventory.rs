@@ -77,12 +77,16 @@ impl Inventory {
             faults: Vec::new(),
             _lock: lock,
         };
-        if log.is_empty() && snapshots.is_empty() && !inventory.directory.node().exists() {
-            return Err(IntegrityError(format!("{} is not a data directory: it has no node file, WAL or snapshot", root.display())));
-        }
+        let has_log = log.iter().any(|name| segment_of(name).is_some() || opening_generation(name).is_some());
+        let has_snapshot = snapshots.iter().any(|name| snapshot_id(name).is_some());
         match inventory.read_node() {
             Ok(node) => inventory.node = Some(node),
-            Err(fault) => inventory.faults.push(fault),
+            Err(fault) if has_log || has_snapshot => inventory.faults.push(fault),
+            // Other programs have a `log` directory or a file named `node` too. Those are not damaged data.
+            Err(_) => {
+                let reason = "it has no valid node file, WAL or snapshot";
+                return Err(IntegrityError(format!("{} is not a data directory: {reason}", root.display())));
+            }
         }
         for name in &log {
             if let Some((stream, seq)) = segment_of(name) {

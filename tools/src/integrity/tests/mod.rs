@@ -184,6 +184,10 @@ fn a_non_data_directory_is_rejected() {
     let scratch = Scratch::new();
     assert!(read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")));
     assert!(read(&scratch.path().join("missing")).is_err());
+    for name in ["log/development.log", "snap/firefox", "node"] {
+        fs::write(scratch.path().join(name), "another program's").unwrap();
+        assert!(read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")), "{name}");
+    }
 }
 
 #[test]
