@@ -64,8 +64,13 @@ pub(crate) fn run(options: &Compare) -> Result<Comparison, String> {
 
 fn read(path: &Path) -> Result<Report, String> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let value: serde_json::Value = serde_json::from_str(&text).map_err(|error| format!("{shown} is not JSON: {error}"))?;
+    let text = std::fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    parse(&text, &shown)
+}
+
+fn parse(text: &[u8], shown: &dyn std::fmt::Display) -> Result<Report, String> {
+    let value: serde_json::Value =
+        serde_json::from_slice(client::without_bom(text)).map_err(|error| format!("{shown} is not JSON: {error}"))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
         Some(format) if format == u64::from(FORMAT) => {}
         Some(format) => return Err(format!("{shown} has format {format}; this version reads format {FORMAT}")),
@@ -234,6 +239,12 @@ mod tests {
     fn verdict_of(comparison: &Comparison, what: &str) -> String {
         let line = comparison.text.lines().find(|line| line.contains(what)).unwrap_or_else(|| panic!("{what}"));
         line.rsplit("x  ").next().unwrap().trim().to_string()
+    }
+
+    #[test]
+    fn a_result_may_have_a_byte_order_mark() {
+        let json = serde_json::to_string(&example(100, 5_000)).unwrap();
+        assert_eq!(parse(format!("\u{feff}{json}").as_bytes(), &"file").map(|report| report.total.ops), Ok(5_000));
     }
 
     #[test]

@@ -77,15 +77,35 @@ fn parse(line: &[u8]) -> Result<Option<Access>, String> {
     Ok(Some(Access { key: hasher.finish() % KEY_NUMBERS, size: size.transpose()? }))
 }
 
+/// Fails if the first line shows another format. Each of its lines would pass for a key, and the hit ratio would be meaningless.
+fn check_format(first_line: &[u8]) -> Result<(), String> {
+    let line = client::without_bom(first_line).trim_ascii();
+    // A line with a size is no record of these formats, which lets a trace start with such a key.
+    if line.iter().any(u8::is_ascii_whitespace) {
+        return Ok(());
+    }
+    let format = match line {
+        [b'{' | b'['] | [b'{', b'"', ..] | [b'[', b'"' | b'{', ..] => "JSON",
+        [b'*', count @ ..] if !count.is_empty() && count.iter().all(u8::is_ascii_digit) => "an AOF",
+        _ if line.contains(&b',') || line.contains(&b';') => "CSV",
+        _ => return Ok(()),
+    };
+    Err(format!("this looks like {format}, but each line of a trace is KEY or KEY SIZE; if it is a key, add its size"))
+}
+
 /// Reads the accesses of a trace. Errors name the line.
 fn accesses(mut input: impl BufRead) -> impl Iterator<Item = Result<Access, String>> {
     let (mut line, mut number) = (Vec::new(), 0u64);
+    let mut is_first_access = true;
     let lines = std::iter::from_fn(move || {
         line.clear();
         number += 1;
         let parsed = match input.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line) {
             Ok(0) => return None,
-            Ok(_) => parse(&line),
+            Ok(_) => match parse(&line) {
+                Ok(Some(access)) if std::mem::take(&mut is_first_access) => check_format(&line).map(|()| Some(access)),
+                parsed => parsed,
+            },
             Err(error) => Err(error.to_string()),
         };
         Some(parsed.map_err(|why| format!("line {number}: {why}")))
@@ -211,6 +231,23 @@ mod tests {
         ] {
             let error = read(text).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn other_formats_are_not_taken_for_keys() {
+        for (text, format) in [
+            ("\u{feff}\nkey,size\na,10\n", "CSV"),
+            ("a;10\r\n", "CSV"),
+            ("{\"key\":\"a\"}\n", "JSON"),
+            ("[\n\"a\"\n]\n", "JSON"),
+            ("*2\r\n$3\r\nGET\r\n$1\r\na\r\n", "an AOF"),
+        ] {
+            let error = read(text.as_bytes()).unwrap_err();
+            assert!(error.contains(&format!("looks like {format}")), "{error}");
+        }
+        for keys in ["{user}:1\na,b\n", "a,b 10\na,b\n", "[::1]:80\n*2\n"] {
+            assert_eq!(read(keys.as_bytes()).unwrap().len(), 2, "{keys}");
         }
     }
 
