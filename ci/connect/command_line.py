@@ -1,11 +1,15 @@
 """`corewheel connect` finds its program, and invalid arguments are refused."""
 
+import codecs
+import gzip
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 
-from connect._harness import CONNECT, COREWHEEL, Mirror, Source, corewheel, run
+from connect._harness import CONNECT, COREWHEEL, Mirror, Source, certificates, corewheel, run
+from connect._sink import connect
 
 
 def dispatch(source: Source) -> None:
@@ -38,4 +42,44 @@ def invalid_arguments(source: Source) -> None:
             mirror.refuses(cause, status=2)
 
 
-run([dispatch, invalid_arguments])
+def wrong_kinds_of_file(source: Source) -> None:
+    folder = certificates(source)
+    certificate = (folder / "ca.crt").read_bytes()
+    files = {
+        "empty": b"",
+        "blank": b"\nsecret\n",
+        "utf16": "secret".encode("utf-16"),
+        "gzip": gzip.compress(certificate),
+        "text": b"a = 1\n",
+    }
+    for name, contents in files.items():
+        (folder / name).write_bytes(contents)
+    with corewheel() as server:
+        for flag, name, cause in [
+            ("password-file", "empty", "the password (first line) is empty"),
+            ("postgres-password-file", "blank", "the password (first line) is empty"),
+            ("password-file", "utf16", "the file is UTF-16"),
+            ("password-file", "app.key", "expected a password"),
+            ("cacert", "gzip", "expected a text file"),
+            ("cacert", "ca.key", "no PEM certificate"),
+            ("cert", "text", "no PEM certificate"),
+            ("cert", "app.crt", "no unencrypted PEM private key"),
+        ]:
+            log = connect("load", source, server, "--tls", f"--{flag}={folder / name}", status=2)
+            assert f"{folder / name}: {cause}" in log, log
+        for name in ("gzip", "text", "ca.crt"):
+            before = (folder / name).read_bytes()
+            assert "not a database" in connect("sink", f"sqlite://{folder / name}", server, "--prefix=k:", "--once", status=1)
+            assert (folder / name).read_bytes() == before
+
+
+def a_byte_order_mark_does_not_hide_a_certificate(source: Source) -> None:
+    folder = certificates(source)
+    source.sql("ALTER SYSTEM SET ssl = on")
+    source.restart(signal.SIGINT)
+    (folder / "bundle").write_bytes(codecs.BOM_UTF8 + (folder / "ca.crt").read_bytes() + (folder / "other.crt").read_bytes())
+    with corewheel() as server:
+        connect("sink", f"{source.dsn()}?sslrootcert={folder}/bundle", server, "--prefix=k:", "--once")
+
+
+run([dispatch, invalid_arguments, wrong_kinds_of_file, a_byte_order_mark_does_not_hide_a_certificate])

@@ -15,6 +15,7 @@ mod mirror;
 mod postgres;
 mod sink;
 mod stream;
+mod text_file;
 mod tls;
 mod url;
 

@@ -1,6 +1,7 @@
 //! Client TLS configuration, with the three levels of verification in PostgreSQL's `sslmode`.
 
 use crate::error::{Error, Result};
+use crate::text_file::{self, invalid};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -8,7 +9,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,18 +47,22 @@ impl TlsFiles {
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("ring supports them");
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let Some(cert) = &self.cert else { return Ok(Arc::new(builder.with_no_client_auth())) };
-        let key_path = self.key.as_ref().unwrap_or(cert);
-        let key = PrivateKeyDer::from_pem_file(key_path).map_err(|error| invalid(key_path, error))?;
-        builder.with_client_auth_cert(load_chain(cert)?, key).map(Arc::new).map_err(|error| invalid(cert, error))
+        let chain = load_chain(cert)?;
+        let key = load_key(self.key.as_ref().unwrap_or(cert))?;
+        builder.with_client_auth_cert(chain, key).map(Arc::new).map_err(|error| invalid(cert, error))
     }
 }
 
+// The parser's errors can quote the file, which may hold a key, so they are not passed on.
 fn load_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|error| invalid(path, error))
+    let text = text_file::read(path)?;
+    let chain: Vec<_> =
+        CertificateDer::pem_slice_iter(&text).collect::<std::result::Result<_, _>>().map_err(|_| invalid(path, "malformed PEM"))?;
+    if chain.is_empty() { Err(invalid(path, "no PEM certificate found")) } else { Ok(chain) }
 }
 
-fn invalid(path: &Path, error: impl Display) -> Error {
-    Error::Usage(format!("{}: {error}", path.display()))
+fn load_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(&text_file::read(path)?).map_err(|_| invalid(path, "no unencrypted PEM private key found"))
 }
 
 #[derive(Debug)]

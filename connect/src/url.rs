@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::stream::Address;
+use crate::text_file;
 use percent_encoding::percent_decode_str;
 use std::path::Path;
 
@@ -45,8 +46,7 @@ impl Url {
         let Some(file) = file else {
             return Ok(self.password.clone().or_else(|| std::env::var(variable).ok().filter(|password| !password.is_empty())));
         };
-        let text = std::fs::read_to_string(file).map_err(|error| Error::Usage(format!("{}: {error}", file.display())))?;
-        Ok(text.trim_start_matches('\u{feff}').lines().next().map(str::to_owned))
+        text_file::read_password(file).map(Some)
     }
 }
 
