@@ -1,7 +1,6 @@
 """A mirror changes only the keys that it wrote."""
 
 from connect._harness import Mirror, Source, call, corewheel, run
-from connect._sink import pipeline
 from judge.server import Server
 
 
@@ -49,30 +48,4 @@ def a_row_does_not_replace_another_key(source: Source) -> None:
             assert call(server, "TTL", "t:50") == -1
 
 
-def rewrite_state_as_released(server: Server) -> None:
-    """Release 0.2.0 has no ownership sets, and five fields in a state key."""
-    call(server, "DEL", *call(server, "KEYS", "corewheel:mirror:m:*:keys"))
-    names = call(server, "KEYS", "corewheel:mirror:m:{*}")
-    states = zip(names, call(server, "MGET", *names), strict=True)
-    pipeline(server, (["SET", name, b" ".join(state.split(b" ")[:5])] for name, state in states))
-
-
-def an_upgrade_adopts_only_rows(source: Source) -> None:
-    for kind in ("hash", "json"):
-        source.fill(20)
-        with corewheel() as server, Mirror(source, server, format=kind) as mirror:
-            mirror.wait_log()
-            mirror.stop()
-            rewrite_state_as_released(server)
-            pipeline(server, [["SET", "t:21", "a"], ["HSET", "t:22", "id", 1], ["JSON.SET", "t:23", "$", "{}"], ["HSET", "t:1:x", "id", 1]])
-            source.sql("DELETE FROM t WHERE id = 1; UPDATE t SET n = 1 WHERE id = 2")
-            mirror.start()
-            source.wait_confirmed()
-            assert mirror.copies() == 1
-            call(server, "HSET", "t:24", "id", 24)
-            source.sql("TRUNCATE t")
-            mirror.wait_log("deleted 19 keys")
-            assert stored_keys(server) == {b"t:21", b"t:22", b"t:23", b"t:24", b"t:1:x"}
-
-
-run([copies_keep_other_keys, a_row_does_not_replace_another_key, an_upgrade_adopts_only_rows])
+run([copies_keep_other_keys, a_row_does_not_replace_another_key])

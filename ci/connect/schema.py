@@ -100,6 +100,25 @@ def a_lost_replica_identity_does_not_block_writes(source: Source) -> None:
         Mirror(source.dsn().replace("postgres@", "app@"), server).refuses("refuses updates of t until you run DROP PUBLICATION")
 
 
+def writes_are_unblocked_between_checkpoints(source: Source) -> None:
+    def check_unblocked(mirror: Mirror, count: int) -> None:
+        source.sql("ALTER TABLE t REPLICA IDENTITY NOTHING")
+        wait_for("the drop", lambda: mirror.log().count("dropped the publication") == count)
+        source.sql("UPDATE t SET n = n + 1; ALTER TABLE t REPLICA IDENTITY DEFAULT")
+
+    source.fill(3)
+    with corewheel() as server, Mirror(source, server, checkpoint_ms=3_600_000) as mirror:
+        mirror.wait_log()
+        check_unblocked(mirror, 1)
+        mirror.wait_log(count=2)
+        server.kill()
+        source.sql("UPDATE t SET n = 0")
+        mirror.wait_log("retrying: Corewheel")
+        check_unblocked(mirror, 2)
+        server.start()
+        mirror.wait_equal(source, server)
+
+
 def settings_that_can_stall_the_source(source: Source) -> None:
     def set_standbys(names: str) -> None:
         source.sql(f"ALTER SYSTEM SET synchronous_standby_names = '{names}'")
@@ -128,6 +147,7 @@ run(
         partitioned_tables,
         unsuitable_tables_are_refused,
         a_lost_replica_identity_does_not_block_writes,
+        writes_are_unblocked_between_checkpoints,
         settings_that_can_stall_the_source,
     ]
 )

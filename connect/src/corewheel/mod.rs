@@ -7,3 +7,4 @@ pub(crate) mod lock;
 pub(crate) mod namespace;
 pub(crate) mod partition;
 pub(crate) mod resp;
+pub(crate) mod scan;

@@ -11,9 +11,3 @@ pub(crate) fn decode(prefix: &str, key: &[u8]) -> Option<Vec<String>> {
     let values: Vec<_> = key.strip_prefix(prefix)?.split(':').map(|value| value.replace("%3A", ":").replace("%25", "%")).collect();
     (encode(prefix, values.iter().map(String::as_str)) == key).then_some(values)
 }
-
-/// The glob pattern for the keys that start with `prefix`.
-pub(super) fn pattern(prefix: &str) -> String {
-    let escape = |character| r"\*?[]".contains(character).then_some('\\').into_iter().chain([character]);
-    prefix.chars().flat_map(escape).chain(['*']).collect()
-}

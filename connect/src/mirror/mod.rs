@@ -12,6 +12,7 @@ mod source;
 mod sweep;
 mod target;
 mod upgrade;
+mod watchdog;
 
 pub(crate) use options::Options;
 
@@ -23,6 +24,7 @@ use source::Source;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use target::Target;
+use watchdog::Watchdog;
 
 /// A session that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -50,6 +52,7 @@ pub(crate) fn run(options: &Options) -> Result<Infallible> {
 fn session(options: &Options, postgres: &Config, cluster: &Cluster, lock_name: &str) -> Result<Infallible> {
     // A connector that cannot use PostgreSQL must not take the lock from one that can.
     Source::open(options, postgres)?.schema()?;
+    let _watchdog = Watchdog::start(postgres.clone(), options.postgres_name());
     let lock = Lock::acquire(cluster.clone(), lock_name, Duration::from_secs(options.lock_ttl))?;
     loop {
         let mut target = Target::claim(cluster.clone(), &lock, options)?;

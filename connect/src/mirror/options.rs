@@ -52,6 +52,11 @@ pub(super) struct Mapping {
 }
 
 impl Options {
+    /// The name of the slot and the publication. It needs no quoting.
+    pub(super) fn postgres_name(&self) -> String {
+        format!("corewheel_{}", self.name)
+    }
+
     /// The sweep of one prefix would delete the keys of another that starts with it.
     pub(super) fn check_prefixes(&self) -> Result<()> {
         let mut prefixes: Vec<_> = self.tables.iter().map(|mapping| mapping.prefix.as_str()).chain([STATE_PREFIX]).collect();

@@ -2,6 +2,7 @@
 
 use super::catalog::Table;
 use super::options::Options;
+use super::watchdog;
 use crate::error::{Error, Result};
 use crate::postgres::config::Config;
 use crate::postgres::connection::Connection;
@@ -14,23 +15,6 @@ const PUBLISHED: &str = "
     SELECT prrelid, (p.xmin, r.oid) FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid
     WHERE pubname = $1 AND pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot AND prqual IS NULL AND prattrs IS NULL
     ORDER BY prrelid";
-
-/// A table or partition whose updates and deletes PostgreSQL refuses because of the publication: it has no replica identity, or one with
-/// an unpublished generated column. The second rule came with `pubgencols` in version 18. Before that, the comparison is NULL.
-const BLOCKED_TABLE: &str = "
-    WITH RECURSIVE tree(oid, published_kind) AS (
-        SELECT prrelid, pg_catalog.to_jsonb(p) ->> 'pubgencols' FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
-        WHERE pubname = $1 AND (pubupdate OR pubdelete)
-        UNION ALL
-        SELECT inhrelid, published_kind FROM tree JOIN pg_inherits ON inhparent = tree.oid
-        WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
-    SELECT c.oid::regclass FROM tree JOIN pg_class c USING (oid)
-    LEFT JOIN pg_index ON indrelid = c.oid AND indimmediate
-        AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
-    WHERE relkind = 'r' AND ((relreplident <> 'f' AND indrelid IS NULL) OR EXISTS (
-        SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated::text NOT IN ('', published_kind)
-        AND (relreplident = 'f' OR attnum = ANY (indkey[0:indnkeyatts - 1]))))
-    LIMIT 1";
 
 /// Whether one of the standby names is `*` or the connector's.
 const IS_SYNCHRONOUS: &str = r#"
@@ -57,7 +41,7 @@ pub(super) struct Source<'a> {
     pub(super) config: &'a Config,
     pub(super) replication: Connection,
     catalog: Connection,
-    /// Of the slot and the publication. It needs no quoting.
+    /// Of the slot and the publication.
     name: String,
     /// The system identifier and timeline. Positions from another history mean nothing here.
     history: String,
@@ -77,7 +61,7 @@ impl<'a> Source<'a> {
         let timeout = format!("{}s", 2 * options.lock_ttl);
         let mut replication = Connection::open(config, &[("replication", "database"), ("wal_sender_timeout", &timeout)])?;
         let history = replication.query_one::<2>("IDENTIFY_SYSTEM", &[])?.join(" ");
-        Ok(Source { options, config, replication, catalog, name: format!("corewheel_{}", options.name), history })
+        Ok(Source { options, config, replication, catalog, name: options.postgres_name(), history })
     }
 
     pub(super) fn schema(&mut self) -> Result<Schema> {
@@ -88,7 +72,7 @@ impl<'a> Source<'a> {
             self.catalog = Connection::open(self.config, &[])?;
         }
         // In this order, the DDL that makes the connector exit cannot leave a table blocked.
-        self.unblock_writes()?;
+        watchdog::unblock_writes(&mut self.catalog, self.config, &self.name)?;
         let mut tables = described?;
         tables.sort_by_key(|table| table.oid);
         for table in &tables {
@@ -104,17 +88,6 @@ impl<'a> Source<'a> {
             digest.update(part.as_bytes());
         }
         Ok(Schema { tables, digest: digest.finalize(), is_published })
-    }
-
-    /// Drops the publication if it makes the application's writes fail. That changes the digest, so the mirror copies before it goes on.
-    fn unblock_writes(&mut self) -> Result<()> {
-        let Some([table]) = self.catalog.query(BLOCKED_TABLE, &[&self.name])?.pop() else { return Ok(()) };
-        let statement = format!("DROP PUBLICATION IF EXISTS {}", self.name);
-        // The role may not own the publication. That failure must leave `catalog` usable.
-        let dropped = Connection::open(self.config, &[])?.execute(&statement);
-        dropped.map_err(|error| error.about(format!("PostgreSQL refuses updates of {table} until you run {statement}")))?;
-        log!("dropped the publication {}, because it made PostgreSQL refuse updates of {table}", self.name);
-        Ok(())
     }
 
     /// Replaces the slot, and the publication if it does not fit. Returns the schema from before the slot's start, that position, and the

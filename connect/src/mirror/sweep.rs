@@ -6,8 +6,8 @@ use super::catalog::Table;
 use super::key;
 use super::row::Operation;
 use super::target::{Target, ownership_set};
-use crate::corewheel::partition;
 use crate::corewheel::resp::Args;
+use crate::corewheel::{partition, scan};
 use crate::error::{Error, Result};
 use crate::postgres::connection::Connection;
 use std::collections::HashSet;
@@ -16,7 +16,7 @@ const LOOKUP_KEYS_MAX: usize = 200;
 
 /// Returns the number of deleted keys.
 pub(super) fn run(snapshot: &mut Connection, table: &Table, target: &mut Target<'_>, mut progress: impl FnMut(usize)) -> Result<usize> {
-    let pattern = key::pattern(&table.prefix);
+    let pattern = scan::prefix_pattern(&table.prefix, 0);
     let mut cluster = target.cluster.clone();
     let mut deleted = 0;
     let mut sweep = |pending: &mut Vec<String>| -> Result<()> {

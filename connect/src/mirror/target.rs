@@ -55,15 +55,20 @@ struct State {
 }
 
 impl State {
-    fn parse(stored: &str) -> State {
+    fn parse(stored: &str) -> Result<State> {
         let fields: Vec<_> = stored.split(' ').collect();
+        if let [_holder, _batch, _lsn, _step, _digest, version, ..] = fields[..]
+            && version != STATE_VERSION
+        {
+            return Err(Error::Fatal(format!("the mirror's state has version {version:?}, which needs a later release")));
+        }
         let parse = || {
             let [_holder, _batch, lsn, step, digest, ..] = fields[..] else { return None };
             Some((Position { lsn: Lsn::parse(lsn).ok()?, step: step.parse().ok()? }, digest.parse().ok()?))
         };
         let (position, digest) = parse().unwrap_or_default();
         let needs_upgrade = matches!(fields[..], [_holder, _batch, _lsn, _step, _digest]);
-        State { stored: stored.to_owned(), position, digest, needs_upgrade }
+        Ok(State { stored: stored.to_owned(), position, digest, needs_upgrade })
     }
 
     fn encode(&self, stamp: &str) -> String {
@@ -247,7 +252,9 @@ impl<'a> Target<'a> {
         };
         let mut states = vec![State::default(); partition::COUNT];
         for (partitions, values) in self.cluster.retry(|cluster| cluster.scatter(0..partition::COUNT, request))? {
-            partitions.into_iter().zip(values.items()).for_each(|(partition, value)| states[partition] = State::parse(value.text()));
+            for (partition, value) in partitions.into_iter().zip(values.items()) {
+                states[partition] = State::parse(value.text())?;
+            }
         }
         Ok(states)
     }

@@ -7,6 +7,7 @@ use crate::url::Url;
 use std::path::Path;
 use std::sync::Arc;
 
+#[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) address: Address,
     pub(super) user: String,
