@@ -5,7 +5,7 @@ from pathlib import Path
 
 from connect._harness import COREWHEEL, Source, call, certificates, corewheel, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
-from judge.replica_set import ReplicaSet, reserve_ports
+from judge.replica_set import ReplicaSet, reserve_ports, wait_for
 
 MANUAL = Path(__file__).parents[2] / "docs/sink.md"
 
@@ -69,6 +69,9 @@ def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
         assert "NOPERM" in tenant("sink", "--once --prefix user:", 1)
         assert "NOPERM" in tenant("sink", "--once -n shop --prefix user", 1)
         assert "warning" not in tenant("sink", "--once -n shop --prefix user:")
+        pipeline(server, [["SELECT", "shop"], ["FLUSHDB"], ["SET", "user:2", "own"]])
+        wait_for("the backlog", lambda: sinks(server)[0]["pending"] == 1)
+        assert "up to 1 changes" in tenant("sink", "--once -n shop --prefix user:", 1)
         call(server, "ACL", "SETUSER", "sink", "-info", "-namespace|info")
         source.sql("REVOKE CREATE ON SCHEMA public FROM app")
         call(server, "FLUSHDB")

@@ -132,18 +132,7 @@ def eviction_causes_a_warning(_: Source) -> None:
             sink.wait_log()
             call(server, "NAMESPACE", "CONFIG", 0, "eviction", "default")
             sink.wait_log(warning)
-
-
-def flushes_keep_rows(_: Source) -> None:
-    database = Sqlite()
-    with corewheel() as server:
-        for count, command in enumerate(["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"], 1):
-            call(server, "SET", f"k:{count}", "a")
-            connect("sink", database, server, "--prefix=k:", "--once")
-            call(server, *command.split())
-            log = connect("sink", database, server, "--prefix=k:", "--once")
-            assert len(rows(database)) == count
-            assert "--delete-on-flush" in log
+            assert "EXPIRE on an evicted key" in sink.log()
 
 
 @in_both
@@ -194,7 +183,6 @@ run(
         expiry_flushes_and_lost_data,
         eviction_keeps_rows,
         eviction_causes_a_warning,
-        flushes_keep_rows,
         load_names_bad_rows,
         a_replaced_sqlite_file_loses_no_change,
         the_table_can_be_published,

@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const RISK: &str = "rows can be overwritten: INCR or HSET on an evicted key starts a new value, which replaces the stored one";
+const RISK: &str = "rows can be overwritten: INCR or HSET on an evicted key starts a new value, which replaces the stored one. \
+    EXPIRE on an evicted key returns 0 and leaves its row unchanged";
 
 #[derive(Default)]
 pub(super) struct EvictionCheck {

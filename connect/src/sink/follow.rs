@@ -4,7 +4,8 @@
 //! is unknown, the connector reconnects and reads the stored one.
 
 use super::eviction::EvictionCheck;
-use super::page::Page;
+use super::gaps::Gaps;
+use super::page::{Page, SinkId, sink_of};
 use super::progress::Progress;
 use super::retry::retry;
 use super::table::Table;
@@ -23,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// A standby resumes when the stored cursor has not changed for this long.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+/// After the server has lost a sink, a competing connector can still commit the page that it has read.
+const LATE_COMMITS_MAX: usize = 1;
 
 pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let (location, mut cluster) = options.endpoints.resolve(&options.prefix)?;
@@ -33,6 +36,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
     let mut was_registered = false;
     let mut progress = Progress::default();
     let mut eviction = EvictionCheck::default();
+    let mut gaps = Gaps::default();
     retry(options.endpoints.retry_limit(is_continuous), |has_progressed| {
         let mut table = Table { database: location.open(!options.drop)?, name: &options.endpoints.table, prefix: &options.prefix };
         cluster.attempt(|cluster| {
@@ -44,9 +48,21 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
                 log!("sink {name} writes the prefix {:?} to {}", table.prefix, table.name);
             }
             let cursor = registry::cursor(&mut table)?;
-            Session { table, cluster, name, cursor, options, progress: &mut progress, eviction: &mut eviction }.follow(has_progressed)
+            let mut session = Session {
+                table,
+                cluster,
+                name,
+                cursor,
+                own_sink: None,
+                options,
+                progress: &mut progress,
+                eviction: &mut eviction,
+                gaps: &mut gaps,
+            };
+            session.follow(has_progressed)
         })
-    })
+    })?;
+    gaps.outcome()
 }
 
 /// Also recreates a sink that the server has lost. The registry's lock keeps that from undoing a concurrent `--drop`.
@@ -91,9 +107,12 @@ struct Session<'a> {
     name: String,
     /// Committed in the database.
     cursor: Vec<u8>,
+    /// The server's sink, once the table has had its cursor.
+    own_sink: Option<SinkId>,
     options: &'a SinkOptions,
     progress: &'a mut Progress,
     eviction: &'a mut EvictionCheck,
+    gaps: &'a mut Gaps,
 }
 
 impl Session<'_> {
@@ -132,27 +151,70 @@ impl Session<'_> {
             let mut request = Args::of(&["SINK", "READ", &self.name]);
             request.push(&self.cursor);
             let mut page = Page::parse(&self.cluster.owner(partition)?.call(&request)?)?;
+            let sink = sink_of(&page.cursor);
+            if self.is_cursor_foreign(sink) && !self.prepare_takeover(sink)? {
+                continue;
+            }
+            let starts_copy = sink_of(&self.cursor) != sink || !page.flushed.is_empty();
             if !page.flushed.is_empty() && !self.options.delete_on_flush {
                 // The table may hold the only copy, and emptying a cache is routine.
                 log!("warning: the namespace was flushed or swapped, but its rows stay; --delete-on-flush would have deleted them");
+                self.gaps.check_flush(self.cluster, &self.name)?;
                 page.flushed.clear();
+            }
+            if starts_copy {
+                self.gaps.check_long_keys(self.cluster, self.table.prefix)?;
             }
             let is_empty = page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
             if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
                 self.cursor.clone_from(&page.cursor);
+                self.own_sink = sink;
                 self.progress.count(&page);
                 return Ok(page);
             }
-            self.stand_by()?;
+            self.stand_by(sink)?;
         }
     }
 
+    fn is_cursor_foreign(&self, sink: Option<SinkId>) -> bool {
+        !self.cursor.is_empty() && sink_of(&self.cursor) != sink
+    }
+
+    /// The stored cursor is not from the server's sink: either the server has lost its data, or another cluster writes the table.
+    /// Fails on evidence of the latter. Returns false if a competing connector has taken over first.
+    fn prepare_takeover(&mut self, sink: Option<SinkId>) -> Result<bool> {
+        // This server still has its sink, so it has lost nothing.
+        if self.own_sink == sink {
+            return Err(self.shared_table());
+        }
+        for _ in 0..=LATE_COMMITS_MAX {
+            sleep(STANDBY_INTERVAL);
+            let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
+            if !self.is_cursor_foreign(sink) {
+                return Ok(false);
+            }
+            if previous == self.cursor {
+                log!(
+                    "warning: Corewheel has lost the sink that wrote {}, or is another cluster; its keys now overwrite their rows",
+                    self.table.name
+                );
+                return Ok(true);
+            }
+        }
+        Err(self.shared_table())
+    }
+
+    fn shared_table(&self) -> Error {
+        let conflict = format!("another cluster writes the prefix {:?} to {}", self.table.prefix, self.table.name);
+        Error::Fatal(format!("{conflict}; give one of the two another --table, and run SINK DROP {} there", self.name))
+    }
+
     /// Adopts the cursor of a competing connector.
-    fn stand_by(&mut self) -> Result<()> {
+    fn stand_by(&mut self, sink: Option<SinkId>) -> Result<()> {
         log!("standing by: another connector has advanced the cursor");
         loop {
             let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
-            if self.options.once || previous == self.cursor {
+            if self.options.once || previous == self.cursor || self.is_cursor_foreign(sink) {
                 return Ok(());
             }
             sleep(STANDBY_INTERVAL);

@@ -3,6 +3,7 @@
 mod database;
 mod eviction;
 pub(crate) mod follow;
+mod gaps;
 pub(crate) mod load;
 mod options;
 pub(crate) mod page;
