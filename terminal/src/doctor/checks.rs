@@ -231,11 +231,13 @@ fn files(facts: &Facts) -> Option<Finding> {
     /// The default of `maxclients`, before a server lowered it.
     const MAXCLIENTS_DEFAULT: u64 = 10_000;
     const CHECK: &str = "file descriptors";
-    let Machine { files_max, files_open, .. } = facts.machine.as_ref()?;
+    let Machine { files_max, files_hard_max, files_open, .. } = facts.machine.as_ref()?;
     let (max, clients) = ((*files_max)?, facts.info.count("maxclients")?);
     let reserved = RESERVED_PER_CORE * (facts.info.count("cores").unwrap_or(1) + 1);
     let measured = format!("limit {max}{}, maxclients {clients}", files_open.map_or_else(String::new, |open| format!(", {open} open")));
-    if max > clients + reserved {
+    // A server raises its soft limit only as far as it needs, and reduces maxclients only at the hard limit.
+    let was_raised_enough = max > clients && files_hard_max.is_some_and(|hard_max| hard_max > max);
+    if was_raised_enough || max > clients + reserved {
         return good(CHECK, measured);
     }
     let wanted = clients.max(MAXCLIENTS_DEFAULT) + reserved;
@@ -327,6 +329,18 @@ mod tests {
         check(&changed(|_, machine| machine.memory_bytes_max = Some(75)), &[("memory limit", Bad)]);
         check(&facts("corewheel_version:1 io_backend:epoll io_stepped_down:forbidden", &[]), &[("io backend", Advice)]);
         check(&facts("log_disk_low:1", &[]), &[("health", Bad)]);
+    }
+
+    #[test]
+    fn only_the_hard_file_limit_reduces_maxclients() {
+        let with_limits = |clients: u64, soft, hard| {
+            let mut facts = facts(&COREWHEEL_INFO.replace("10000", &clients.to_string()), &[]);
+            facts.machine = Some(Machine { files_max: Some(soft), files_hard_max: Some(hard), ..Machine::default() });
+            facts
+        };
+        check(&with_limits(10_000, 10_096, 524_288), &[]);
+        check(&with_limits(5000, 5096, 524_288), &[]);
+        check(&with_limits(928, 1024, 1024), &[("file descriptors", Verdict::Advice)]);
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub(super) struct Machine {
     pub(super) processors: usize,
     /// The server process's open file limit.
     pub(super) files_max: Option<u64>,
+    /// The hard limit, up to which the server raises it.
+    pub(super) files_hard_max: Option<u64>,
     pub(super) files_open: Option<u64>,
     /// The lowest memory limit of the server's cgroup and its ancestors.
     pub(super) memory_bytes_max: Option<u64>,
@@ -126,7 +128,8 @@ impl Machine {
         Machine {
             kernel: line("/proc/sys/kernel/osrelease"),
             processors: std::thread::available_parallelism().map_or(0, usize::from),
-            files_max: of_process("limits").and_then(|limits| files_max(&limits)),
+            files_max: of_process("limits").and_then(|limits| file_limits(&limits)).map(|(soft, _)| soft),
+            files_hard_max: of_process("limits").and_then(|limits| file_limits(&limits)).map(|(_, hard)| hard),
             files_open: process.as_ref().and_then(|process| Some(fs::read_dir(format!("{process}/fd")).ok()?.count() as u64)),
             memory_bytes_max: of_process("cgroup")
                 .and_then(|groups| cgroup_limit_paths(&groups).iter().filter_map(|path| number(path)).min()),
@@ -148,9 +151,10 @@ fn process_folder(info: &Info) -> Option<String> {
     program.starts_with(name.trim().get(..name.trim().len().min(NAME_BYTES))?).then_some(folder)
 }
 
-/// Parses the soft open file limit from `/proc/PID/limits`.
-fn files_max(limits: &str) -> Option<u64> {
-    limits.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace().next()?.parse().ok()
+/// Parses the soft and the hard open file limit from `/proc/PID/limits`.
+fn file_limits(limits: &str) -> Option<(u64, u64)> {
+    let mut words = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace();
+    Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
 }
 
 /// Paths of the memory limits of the process's cgroup and its ancestors.
@@ -201,7 +205,7 @@ mod tests {
         let limits = "Limit                     Soft Limit           Hard Limit           Units\n\
                       Max processes             1                    2                    processes\n\
                       Max open files            1024                 524288               files\n";
-        assert_eq!(files_max(limits), Some(1024));
+        assert_eq!(file_limits(limits), Some((1024, 524_288)));
         assert_eq!(
             cgroup_limit_paths("0::/system.slice/a.service\n"),
             ["/sys/fs/cgroup/system.slice/a.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
