@@ -356,7 +356,7 @@ impl Shard {
     ) -> Result<Option<(Handle, Record<'_>)>, Deferred> {
         let Some((place, handle, (access, is_stub))) = self.count_lookup(db, key, now) else { return Ok(None) };
         if is_stub {
-            return self.read_cold(db, key.partition(), (place, handle), now, may_defer).map(Some);
+            return self.read_cold(db, key, (place, handle), now, may_defer);
         }
         if !self.no_touch {
             self.update_access(handle, access, now);
@@ -368,20 +368,26 @@ impl Shard {
     fn read_cold(
         &mut self,
         db: Db,
-        partition: PartitionId,
+        key: &Key<'_>,
         found: (Place, Handle),
         now: u64,
         may_defer: bool,
-    ) -> Result<(Handle, Record<'_>), Deferred> {
+    ) -> Result<Option<(Handle, Record<'_>)>, Deferred> {
         if may_defer && !self.prefetch_stub(self.raw_record(found.1), Reader::Request) {
             self.counts.hits -= 1;
             return Err(Deferred);
         }
+        self.limit_cold_copies();
+        if self.evict_if_unreadable(db, key.partition(), found.1, now) {
+            self.counts.hits -= 1;
+            self.note_miss(db, key);
+            return Ok(None);
+        }
         if !self.no_touch {
             self.mark_used(found.1, now);
         }
-        let handle = self.note_cold_read(db, partition, found);
-        Ok((handle, self.record(handle)))
+        let handle = self.note_cold_read(db, key.partition(), found);
+        Ok(Some((handle, self.record(handle))))
     }
 
     /// Counts a hit or a miss. Also returns the live record's access bits, and whether it is a stub.

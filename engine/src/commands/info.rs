@@ -114,6 +114,7 @@ fn write_spill(report: &SpillReport, text: &mut Vec<u8>) {
         "spill_write_amplification": format_args!("{:.2}", logs.write_amplification()),
         "spill_write_stalls": report.write_stalls,
         "spill_write_errors": logs.write_errors,
+        "spill_damaged_keys": report.damage_evictions,
         "spill_compactions": logs.compactions,
         "spill_unerased_segments": logs.unerased_segments,
     );

@@ -98,6 +98,7 @@ fn collect_spill(report: &SpillReport, out: &mut Scrape) {
     out.add(catalog::SPILL_WRITTEN_BYTES_TOTAL, logs.written_bytes);
     out.add(catalog::SPILL_WRITE_STALLS_TOTAL, report.write_stalls);
     out.add(catalog::SPILL_WRITE_ERRORS_TOTAL, logs.write_errors);
+    out.add(catalog::SPILL_DAMAGED_KEYS_TOTAL, report.damage_evictions);
 }
 
 fn collect_commands(metrics: &Metrics, out: &mut Scrape) {

@@ -129,6 +129,9 @@ impl<K: Kernel> Core<K> {
         if let Some(why) = self.wal.take_failure() {
             return Err(FatalError::Log(why));
         }
+        if self.spiller.is_some() && !self.timers.is_quiet(self.now.monotonic) {
+            self.handle_cold_damage()?;
+        }
         self.execute_requests();
         self.retry_stalled();
         if self.timers.is_quiet(self.now.monotonic) {
@@ -138,7 +141,7 @@ impl<K: Kernel> Core<K> {
         }
         // While data is loaded, read buffers and the cores' shares of memory change too quickly for the periodic tick.
         if let Core { spiller: Some(spiller), kernel, executor, transfer, timers, memory, wal, mesh, now, .. } = self
-            && ((SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now: *now }).poll(spiller)? || self.is_loading())
+            && ((SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now: *now }).poll(spiller) || self.is_loading())
         {
             self.share_memory();
         }

@@ -5,6 +5,7 @@
 //!
 //! Moving a value in either direction is not a change: it is not logged, and is invisible to observers and digests.
 
+mod damage;
 mod hand;
 mod linked;
 pub(crate) mod stub;
@@ -12,6 +13,7 @@ pub(crate) mod stub;
 mod tests;
 mod victims;
 
+pub use damage::{DamageLog, DamageSearch};
 pub use hand::SpillStep;
 pub use store::spill::{Contents, Location, Reader, Spill, SpillId};
 
@@ -63,6 +65,9 @@ pub(crate) struct Deferred;
 /// A shard's state for cold values.
 pub(crate) struct Cold {
     log: Arc<dyn Spill>,
+    /// The same log, while keys with an unreadable value may be [evicted](damage).
+    damage_log: Option<Arc<dyn DamageLog>>,
+    damage_evictions: u64,
     options: SpillOptions,
     plan: SpillPlan,
     /// The whole records of the stubs that were resolved lately. Their access bits may be outdated.
@@ -83,6 +88,8 @@ impl Shard {
         let (copies, recent_reads) = (Retained::new(), vec![None; RECENT_READS].into());
         self.cold = Some(Box::new(Cold {
             log,
+            damage_log: None,
+            damage_evictions: 0,
             options,
             plan,
             copies,
@@ -226,7 +233,6 @@ impl Shard {
     /// Counts a client's read of a cold value, and promotes the value if it is likely to be read again. Returns the key's handle.
     #[cold]
     pub(crate) fn note_cold_read(&mut self, db: Db, partition: PartitionId, found: (Place, Handle)) -> Handle {
-        self.limit_cold_copies();
         let (id, used_bytes) = (Stub::of(self.raw_record(found.1)).expect("the caller checked the tag").id, self.used_bytes());
         let cold = self.cold_mut();
         cold.reads += 1;

@@ -300,7 +300,8 @@ impl Shard {
         walk.changed_bytes + walk.out.capacity() + snapshot_saved_bytes
     }
 
-    /// Call before a key in a scanned partition changes, so that its old value is emitted first. `old` is its record, if any.
+    /// Call before a key in a scanned partition changes, so that its old value is emitted first. `old` is its record, unless it
+    /// has none or the value is lost.
     #[cold]
     pub(crate) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
         self.digest_before_change(db, key, old);
@@ -311,7 +312,9 @@ impl Shard {
                 self.finish_long(&mut walk, index);
             } else if let Some(index) = walk.cold.iter().position(|cold| cold.0 == db && *cold.1 == *key) {
                 walk.cold.remove(index);
-                self.emit_whole(&mut walk, db, old.expect("the key is unchanged since the scan reached it"));
+                if let Some(old) = old {
+                    self.emit_whole(&mut walk, db, old);
+                }
             }
         } else if !walk.has_changed(db.0, key) {
             if let Some(old) = old

@@ -120,6 +120,8 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
             "Spill files cannot be written, so maxmemory-policy applies.",
             "free disk space or replace the disk; see the server log",
         )
+    } else if count("spill_damaged_keys") > 0 {
+        (Verdict::Bad, "Cold values were unreadable, so their keys were evicted.", "check or replace the disk; see the server log")
     } else if live >= capacity / 10 * 9 {
         (Verdict::Advice, "When this space is used up, maxmemory-policy applies.", "restart with a higher --disk-limit")
     } else if status == "ok" && facts.info.is("memory_full", "1") {

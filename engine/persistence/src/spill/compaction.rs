@@ -25,9 +25,9 @@ pub(super) struct Compaction {
     listed: usize,
     /// The offset, length and ID of the entries that were live then, and are not copied yet.
     queue: BinaryHeap<Reverse<(u32, u32, SpillId)>>,
-    /// The part of the file that was last requested, and its bytes.
+    /// The part of the file that was last requested, and its bytes or the reason why they are unreadable.
     extent: Range<u32>,
-    chunk: Aligned,
+    chunk: Result<Aligned, String>,
     is_reading: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Compaction {
 pub(super) enum Need {
     Step,
     Read(Range<u32>),
-    /// A read or write in flight must complete, or a segment must be created.
+    /// A read or write in flight must complete, a segment must be created, or damaged entries must be released.
     Wait,
     /// The segment is empty.
     Nothing,
@@ -62,7 +62,14 @@ impl Compaction {
         };
         let candidates = state.finished_segments().filter(|(_, segment)| segment.live_bytes > 0 && is_worthwhile(segment));
         let (segment, _) = candidates.min_by_key(|(_, segment)| (u64::from(segment.live_bytes) << 16) / u64::from(segment.file_bytes))?;
-        Some(Compaction { segment, listed: 0, queue: BinaryHeap::new(), extent: 0..0, chunk: Aligned::with_capacity(0), is_reading: false })
+        Some(Compaction {
+            segment,
+            listed: 0,
+            queue: BinaryHeap::new(),
+            extent: 0..0,
+            chunk: Ok(Aligned::with_capacity(0)),
+            is_reading: false,
+        })
     }
 
     /// Whether it has yet to take its first step.
@@ -71,42 +78,49 @@ impl Compaction {
     }
 
     /// Takes the bytes that [`Need::Read`] asked for.
-    pub(super) fn take_chunk(&mut self, bytes: Aligned) {
+    pub(super) fn take_chunk(&mut self, bytes: Result<Aligned, String>) {
         (self.chunk, self.is_reading) = (bytes, false);
     }
 
-    /// Copies a few entries. Fails if a live one is damaged.
-    pub(super) fn step(&mut self, state: &mut State) -> Result<Need, String> {
+    /// Copies a few entries. A damaged one stays, and is noted.
+    pub(super) fn step(&mut self, state: &mut State) -> Need {
         let segment = &state.segments[&self.segment];
         if self.is_reading {
-            return Ok(Need::Wait);
+            return Need::Wait;
         } else if segment.live_bytes == 0 {
-            return Ok(Need::Nothing);
+            return Need::Nothing;
         } else if self.listed < segment.entries.len() {
             let located = segment.entries[self.listed..].iter().take(STEP_ENTRIES).filter_map(|id| Some((state.slots.get(*id)?, *id)));
             self.queue.extend(located.filter(|(at, _)| at.segment == self.segment).map(|(at, id)| Reverse((at.offset, at.len, id))));
             self.listed += STEP_ENTRIES;
-            return Ok(Need::Step);
+            return Need::Step;
         }
         let (file, mut bytes) = (segment.file.clone(), 0);
-        assert!(!self.queue.is_empty(), "every live entry is queued");
+        if self.queue.is_empty() {
+            assert!(!state.damaged.is_empty(), "every live entry is queued or damaged");
+            return Need::Wait;
+        }
         while bytes < STEP_BYTES
             && let Some(&Reverse((offset, len, id))) = self.queue.peek()
         {
             let here = Location { segment: self.segment, offset, len };
-            if state.slots.get(id).is_some_and(|location| location == here || spill_bug(SpillBug::CompactionRevivesEntry)) {
+            let is_live = state.slots.get(id).is_some_and(|location| location == here || spill_bug(SpillBug::CompactionRevivesEntry));
+            if is_live && !state.damaged.contains(&id) {
                 let Range { start, end } = file.extent(here);
                 if end > self.extent.end {
                     (self.extent, self.is_reading) = (start..end.max(start + state.space.block_bytes), true);
-                    return Ok(Need::Read(self.extent.clone()));
+                    return Need::Read(self.extent.clone());
                 }
-                if !state.relocate(id, &file.decode(here, &self.chunk, self.extent.start)?) {
-                    return Ok(Need::Wait);
+                let chunk = self.chunk.as_ref().map_err(String::clone);
+                match chunk.and_then(|chunk| file.decode(here, chunk, self.extent.start)) {
+                    Ok(value) if state.relocate(id, &value) => {}
+                    Ok(_) => return Need::Wait,
+                    Err(why) => state.note_damage(id, why),
                 }
             }
             self.queue.pop();
             bytes += stored_bytes(len) as usize;
         }
-        Ok(Need::Step)
+        Need::Step
     }
 }

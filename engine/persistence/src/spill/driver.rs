@@ -1,11 +1,11 @@
 //! The asynchronous I/O of one spill log: reads, block writes, compaction, and creating and deleting segments.
 //!
 //! A failed write loses nothing, because its block stays in memory until a retry succeeds. The log refuses appends meanwhile. A failed
-//! read is fatal.
+//! read is noted as [damage](super::damage).
 
 use super::SpillLog;
 use super::compaction::{Compaction, Need};
-use super::log::{Stage, State, read_error};
+use super::log::{Stage, State};
 use super::reads::ReadId;
 use super::segment::{Segment, SegmentFile, buffer_for, file_name};
 use crate::task::Outcome;
@@ -50,7 +50,6 @@ struct Io {
     /// When to try again, if the last write or creation failed.
     write_retry: Option<MonotonicNs>,
     create_retry: Option<MonotonicNs>,
-    failure: Option<String>,
 }
 
 /// A file request in flight.
@@ -78,7 +77,6 @@ impl SpillDriver {
             compaction: None,
             write_retry: None,
             create_retry: None,
-            failure: None,
         };
         SpillDriver { log, io, writes_eagerly }
     }
@@ -112,19 +110,13 @@ impl SpillDriver {
 
     /// Starts the I/O that is due and advances compaction. `has_waiters` if a request may wait for a read. Returns whether such
     /// requests should ask again.
-    ///
-    /// # Errors
-    /// If a read has failed. The server must stop.
-    pub fn poll(&mut self, kernel: &mut impl Kernel, has_waiters: bool) -> Result<bool, String> {
+    pub fn poll(&mut self, kernel: &mut impl Kernel, has_waiters: bool) -> bool {
         let (state, io) = (&mut *self.log.lock(), &mut self.io);
-        if let Some(why) = io.failure.take() {
-            return Err(read_error(&why));
-        }
         if !has_waiters {
             state.reads.drop_unclaimed();
         }
         io.start_reads(state, kernel);
-        let is_compacting = io.compact(state, kernel).map_err(|why| read_error(&why))?;
+        let is_compacting = io.compact(state, kernel);
         if state.needs_review || (io.compaction.is_none() && state.space.is_in_reserve()) {
             io.review_segments(state, kernel);
         }
@@ -133,10 +125,10 @@ impl SpillDriver {
         }
         io.start_writes(state, kernel);
         let can_create = io.start_creation(state, kernel);
-        let is_stuck = state.stats.is_failing || state.cannot_grow || (state.lacks_segment && !can_create);
+        let is_stuck = state.stats.is_failing || state.cannot_grow || (state.lacks_segment && !can_create) || !state.damaged.is_empty();
         state.space.set_compacting(io.core.0.into(), io.deletions > 0 || (io.compaction.is_some() && !is_stuck));
         self.log.has_work.store(is_compacting || io.compaction.as_ref().is_some_and(Compaction::is_new), Relaxed);
-        Ok(state.reads.take_news())
+        state.reads.take_news()
     }
 
     /// Call about ten times per second, and when another core is short of space.
@@ -162,11 +154,12 @@ impl SpillDriver {
                 state.stats.read_latency.record(kernel.stamp_ns().saturating_sub(began_ns));
                 match file.decode(location, &buffer, file.extent(location).start) {
                     Ok(value) => state.reads.complete(id, value),
-                    Err(why) => io.failure = Some(why),
+                    Err(why) => state.note_damage(id.entry, why),
                 }
             }
-            (Pending::Chunk, Ok(FileDone::Read { buffer })) => io.compaction.as_mut().expect("it waits for its read").take_chunk(buffer),
-            (Pending::Read { .. } | Pending::Chunk, Err(failure)) => io.failure = Some(failure.to_string()),
+            (Pending::Read { id, .. }, Err(failure)) => state.note_damage(id.entry, failure.to_string()),
+            (Pending::Chunk, Ok(FileDone::Read { buffer })) => io.take_chunk(Ok(buffer)),
+            (Pending::Chunk, Err(failure)) => io.take_chunk(Err(failure.to_string())),
             (Pending::Write { segment, offset }, outcome) => io.end_write(state, (segment, offset), outcome, kernel.now().monotonic),
             (Pending::MakeFolder, Ok(_)) => io.submit(kernel, Pending::CheckSpace, FileRequest::Space { path: io.folder.clone() }),
             (Pending::CheckSpace, Ok(FileDone::Space(space))) => io.create_file(state, kernel, space),
@@ -324,11 +317,15 @@ impl Io {
         }
     }
 
+    fn take_chunk(&mut self, chunk: Result<Aligned, String>) {
+        self.compaction.as_mut().expect("it waits for its read").take_chunk(chunk);
+    }
+
     /// Returns whether compaction can continue without waiting for I/O.
-    fn compact(&mut self, state: &mut State, kernel: &mut impl Kernel) -> Result<bool, String> {
-        let Some(compaction) = &mut self.compaction else { return Ok(false) };
-        match compaction.step(state)? {
-            Need::Step => return Ok(true),
+    fn compact(&mut self, state: &mut State, kernel: &mut impl Kernel) -> bool {
+        let Some(compaction) = &mut self.compaction else { return false };
+        match compaction.step(state) {
+            Need::Step => return true,
             Need::Read(extent) => {
                 let file = state.segments[&compaction.segment].file.id;
                 self.submit(kernel, Pending::Chunk, FileRequest::Read { file, at: extent.start.into(), buffer: buffer_for(&extent) });
@@ -339,7 +336,7 @@ impl Io {
                 (self.compaction, state.needs_review) = (None, true);
             }
         }
-        Ok(false)
+        false
     }
 }
 

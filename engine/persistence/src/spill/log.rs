@@ -10,7 +10,7 @@ use base::fault_injection::{SpillBug, spill_bug};
 use shards::Shard;
 use shards::cold::{Location, Reader, Spill, SpillId};
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -54,6 +54,8 @@ pub(super) struct State {
     /// Entries that are not known to be on disk. Only the last block can be open.
     pub(super) blocks: VecDeque<Block>,
     pub(super) reads: Reads,
+    /// Live entries that could not be read; see [`damage`](super::damage).
+    pub(super) damaged: BTreeSet<SpillId>,
     pub(super) others_live_bytes: u64,
     /// Its `live_bytes`, `file_bytes` and `is_failing` are also the log's state.
     pub(super) stats: SpillStats,
@@ -93,6 +95,7 @@ impl SpillLog {
             has_adopted: false,
             blocks: VecDeque::new(),
             reads: Reads::default(),
+            damaged: BTreeSet::new(),
             others_live_bytes: 0,
             stats: SpillStats::default(),
         };
@@ -139,6 +142,19 @@ impl SpillLog {
         state.needs_review = true;
     }
 
+    /// Returns an entry, and blocks the thread unless it was prefetched.
+    pub(super) fn read_blocking(&self, id: SpillId) -> Result<Vec<u8>, String> {
+        let mut state = self.lock_for_work();
+        if let Some(value) = state.reads.take(id).or_else(|| state.read_unwritten(id)) {
+            return Ok(value);
+        }
+        state.stats.blocking_reads += 1;
+        let location = state.location(id);
+        let file = state.file_of(location);
+        drop(state);
+        file.read_blocking(location)
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -178,15 +194,7 @@ impl Spill for SpillLog {
     }
 
     fn read(&self, id: SpillId) -> Vec<u8> {
-        let mut state = self.lock_for_work();
-        if let Some(value) = state.reads.take(id).or_else(|| state.read_unwritten(id)) {
-            return value;
-        }
-        state.stats.blocking_reads += 1;
-        let location = state.location(id);
-        let file = state.file_of(location);
-        drop(state);
-        file.read_blocking(location).unwrap_or_else(|why| panic!("{}", read_error(&why)))
+        self.read_blocking(id).unwrap_or_else(|why| panic!("{}", read_error(&why)))
     }
 
     fn release(&self, id: SpillId) {
@@ -194,6 +202,7 @@ impl Spill for SpillLog {
         if !spill_bug(SpillBug::ReadOutlivesEntry) {
             state.reads.take(id);
         }
+        state.damaged.remove(&id);
         let location = state.slots.remove(id);
         state.forget(location);
     }

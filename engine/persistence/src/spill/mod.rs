@@ -6,6 +6,7 @@
 
 mod adopter;
 mod compaction;
+mod damage;
 mod driver;
 mod linker;
 mod log;
@@ -18,11 +19,13 @@ mod space;
 mod stats;
 
 pub(crate) use adopter::Adopter;
+pub use damage::DamageResponse;
 pub use driver::SpillDriver;
 pub(crate) use linker::Linker;
 pub use log::SpillLog;
 pub(crate) use retained::note_snapshots;
 pub use retained::snapshot_only_bytes;
+pub(crate) use segment::is_file_name;
 pub use space::SpillSpace;
 pub use stats::SpillStats;
 
@@ -32,7 +35,7 @@ use netio::FileFailure;
 
 /// Deletes the files of an earlier run. Snapshots have their own links. The caller holds the directory's lock.
 pub(crate) async fn delete_files(task: &TaskContext, directory: &DataDir) -> Result<(), FileFailure> {
-    for file in task.list(&directory.spill()).await?.iter().filter(|file| segment::is_file_name(&file.name)) {
+    for file in task.list(&directory.spill()).await?.iter().filter(|file| is_file_name(&file.name)) {
         task.unlink(&directory.spill().join(&file.name)).await?;
     }
     Ok(())

@@ -4,7 +4,8 @@
 //! spill do eviction and `OOM` apply. Followers and replicas, which never evict, spill by the same rules.
 
 use crate::data_dir::DataDir;
-use crate::spill::{SpillDriver, SpillLog, SpillSpace, SpillStats, snapshot_only_bytes};
+use crate::spill::damage::DamageHandler;
+use crate::spill::{DamageResponse, SpillDriver, SpillLog, SpillSpace, SpillStats, snapshot_only_bytes};
 use crate::task::Outcome;
 use base::fault_injection::{SpillBug, spill_bug};
 use base::slot_map::CoreId;
@@ -49,6 +50,7 @@ struct Account {
     /// Its shard is transferred. Nothing may wait for it to spill, because the transaction that has it may be waiting too.
     is_away: AtomicBool,
     promotions: AtomicU64,
+    damage_evictions: AtomicU64,
     write_stalls: AtomicU64,
 }
 
@@ -61,6 +63,8 @@ pub struct SpillReport {
     /// The size of the segments that only snapshots keep.
     pub snapshot_bytes: u64,
     pub promotions: u64,
+    /// Keys that were evicted because their value was unreadable.
+    pub damage_evictions: u64,
     /// How often a core has made writes wait for spilling.
     pub write_stalls: u64,
 }
@@ -70,6 +74,7 @@ pub struct Spiller {
     core: usize,
     shared: Arc<Shared>,
     driver: SpillDriver,
+    damage: DamageHandler,
     spills_all: bool,
     /// With `spills_all`, the shard's counters at the last poll, and the laps until everything is spilled.
     activity: u64,
@@ -125,6 +130,7 @@ impl Account {
             can_spill: AtomicBool::new(true),
             is_away: AtomicBool::new(false),
             promotions: AtomicU64::new(0),
+            damage_evictions: AtomicU64::new(0),
             write_stalls: AtomicU64::new(0),
         }
     }
@@ -169,6 +175,7 @@ impl SharedSpill {
         for account in &shared.accounts {
             report.logs.merge(&account.log.stats());
             report.promotions += account.promotions.load(Relaxed);
+            report.damage_evictions += account.damage_evictions.load(Relaxed);
             report.write_stalls += account.write_stalls.load(Relaxed);
         }
         report.snapshot_bytes = snapshot_only_bytes(&shared.space, shared.accounts.iter().map(|account| &*account.log));
@@ -194,6 +201,7 @@ impl Spiller {
             core: core.0.into(),
             shared: shared.clone(),
             driver: SpillDriver::new(log, core, folder, spills_all),
+            damage: DamageHandler::default(),
             spills_all,
             activity: 0,
             laps_left: 0,
@@ -244,11 +252,17 @@ impl Spiller {
         self.driver.review();
     }
 
-    /// Spills if memory is short, and starts the log's I/O.
+    /// Evicts keys whose value is unreadable. Call it before the requests of an iteration, and then report the evictions. `shard` is
+    /// `None` while it is transferred.
     ///
     /// # Errors
-    /// If a read has failed. The server must stop.
-    pub fn poll<K: Kernel>(&mut self, mut cx: Context<'_, K>) -> Result<Actions, String> {
+    /// If such data must not be evicted. The server must stop.
+    pub fn handle_damage(&mut self, shard: Option<&mut Shard>, response: DamageResponse, now: Now) -> Result<(), String> {
+        self.damage.step(self.driver.log(), shard, response, now.wall.0)
+    }
+
+    /// Spills if memory is short, and starts the log's I/O.
+    pub fn poll<K: Kernel>(&mut self, mut cx: Context<'_, K>) -> Actions {
         let mut actions = Actions::default();
         let mut shard = cx.shard.take();
         self.due = None;
@@ -264,7 +278,12 @@ impl Spiller {
             }
         }
         if self.driver.has_work() {
-            actions.retries_waiters = self.driver.poll(cx.kernel, cx.has_waiters)?;
+            actions.retries_waiters = self.driver.poll(cx.kernel, cx.has_waiters);
+            self.damage.review(self.driver.log());
+        }
+        if self.damage.is_searching() {
+            let can_continue = shard.as_ref().is_some_and(|shard| shard.evicts_damaged());
+            self.poll_by(cx.now.monotonic.0 + if can_continue { 0 } else { POLL_NS });
         }
         if let Some(shard) = shard {
             actions.measures_overhead = self.plan(shard, &cx);
@@ -278,7 +297,7 @@ impl Spiller {
                 actions.retries_waiters |= std::mem::take(&mut self.has_stalled_writes);
             }
         }
-        Ok(actions)
+        actions
     }
 
     /// Does one step of spilling if it is this core's turn. Returns whether other cores should help.
@@ -339,6 +358,7 @@ impl Spiller {
         account.can_spill.store(has_capacity && (!is_exhausted || must_measure), Relaxed);
         let is_disk_full = !has_capacity && !is_exhausted && !self.driver.is_failing();
         account.promotions.store(shard.promotions(), Relaxed);
+        account.damage_evictions.store(shard.damage_evictions(), Relaxed);
         let has_relief = self.shared.has_relief();
         let (_, total_bytes) = self.publish_usage(shard, cx);
         let share_of = |limit: usize| limit.checked_sub(total_bytes).map_or(0, |free| shard.used_bytes() + free / accounts.len());

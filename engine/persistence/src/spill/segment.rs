@@ -20,7 +20,7 @@ pub(super) fn file_name(core: u16, number: u32) -> String {
 }
 
 /// Whether `name` has the form of [`file_name`].
-pub(super) fn is_file_name(name: &str) -> bool {
+pub(crate) fn is_file_name(name: &str) -> bool {
     let numbers = name.strip_prefix('c').and_then(|name| name.strip_suffix(SUFFIX)?.split_once('-'));
     numbers.is_some_and(|(core, number)| core.parse::<u16>().is_ok() && number.parse::<u32>().is_ok())
 }
@@ -42,6 +42,8 @@ pub(super) struct Segment {
     pub(super) entry_bytes: u32,
     /// It may hold erased data or damage, so it must be compacted, and no snapshot may refer to it.
     pub(super) must_compact: bool,
+    /// Why the first unreadable entry could not be read.
+    pub(super) damage: Option<String>,
     /// The IDs that its entries have had. Some may have been released or reused.
     pub(super) entries: Vec<SpillId>,
     /// Its [`LinkedSegment::id`], and the checksum of its closed blocks.
@@ -64,6 +66,7 @@ impl Segment {
             live_bytes: 0,
             entry_bytes: 0,
             must_compact: false,
+            damage: None,
             entries: Vec::new(),
             id,
             crc32c: 0,

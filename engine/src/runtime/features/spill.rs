@@ -4,10 +4,12 @@ use crate::exec::executor::Executor;
 use crate::memory::MemoryBudget;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::mesh::message::MeshMessage;
+use crate::runtime::core::Core;
 use crate::runtime::event_loop::Timers;
 use crate::runtime::fatal::FatalError;
 use crate::txn::shard_transfer::ShardTransfer;
 use netio::{Kernel, Now};
+use persistence::spill::DamageResponse;
 use persistence::spill::policy::{Context, Spiller};
 use persistence::wal::Wal;
 
@@ -26,16 +28,16 @@ pub(crate) struct SpillHost<'a, K: Kernel> {
 impl<K: Kernel> SpillHost<'_, K> {
     /// Runs at the end of an event-loop iteration. Returns whether the core must measure its overhead again.
     #[inline(never)]
-    pub(crate) fn poll(self, spiller: &mut Spiller) -> Result<bool, FatalError> {
+    pub(crate) fn poll(self, spiller: &mut Spiller) -> bool {
         let SpillHost { kernel, executor, transfer, timers, memory, wal, mesh, now } = self;
         if timers.is_quiet(now.monotonic) && !spiller.has_work(&executor.shard) {
-            return Ok(false);
+            return false;
         }
         let limit_bytes = Some(executor.settings.memory_bytes_max as usize).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX / 2);
         let (shard, has_waiters) = (transfer.is_available().then_some(&mut executor.shard), !executor.holds.is_empty());
         let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
         let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.overhead_bytes, wal_backlog_bytes, has_waiters, now };
-        let actions = spiller.poll(cx).map_err(FatalError::spill)?;
+        let actions = spiller.poll(cx);
         if actions.retries_waiters {
             executor.holds.request_retry();
         }
@@ -45,6 +47,33 @@ impl<K: Kernel> SpillHost<'_, K> {
         if actions.retries_waiters || actions.wakes_other_cores || spiller.due().is_some() {
             timers.end_quiet();
         }
-        Ok(actions.measures_overhead)
+        actions.measures_overhead
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Evicts the keys whose cold value is unreadable, or fails if this server must not.
+    #[inline(never)]
+    pub(crate) fn handle_cold_damage(&mut self) -> Result<(), FatalError> {
+        let response = self.damage_response();
+        let Some(spiller) = &mut self.spiller else { return Ok(()) };
+        let has_shard = self.transfer.is_available();
+        spiller.handle_damage(has_shard.then_some(&mut self.executor.shard), response, self.now).map_err(FatalError::spill)?;
+        if has_shard && response == DamageResponse::Evict {
+            self.executor.tell_removed(self.now.wall.0);
+            self.run_key_hooks();
+        }
+        Ok(())
+    }
+
+    /// Unlike other evictions, these continue while writes are paused, because a final snapshot may be waiting for the value.
+    fn damage_response(&self) -> DamageResponse {
+        if self.member.is_replica(&self.executor.settings) || !self.member.is_leading() || self.wal.is_closing() {
+            DamageResponse::Stop
+        } else if self.is_loading() {
+            DamageResponse::Postpone
+        } else {
+            DamageResponse::Evict
+        }
     }
 }

@@ -100,6 +100,7 @@ metrics! {
         "Bytes written to spill files. Divided by the spilled bytes, this is the write amplification.";
     SPILL_WRITE_STALLS_TOTAL: Counter "corewheel_spill_write_stalls_total" [] "Times that a core made writes wait for spilling.";
     SPILL_WRITE_ERRORS_TOTAL: Counter "corewheel_spill_write_errors_total" [] "Failures to create or write a spill file.";
+    SPILL_DAMAGED_KEYS_TOTAL: Counter "corewheel_spill_damaged_keys_total" [] "Keys evicted because their cold value was unreadable.";
     HISTORY_BYTES: Gauge "corewheel_history_bytes" [] "History of versioned keys and state machines that may be compacted to free memory.";
     HISTORY_MEMORY_COMPACTIONS_TOTAL: Counter "corewheel_history_memory_compactions_total" []
         "Compactions for lack of memory, counted at most ten times per second and store.";

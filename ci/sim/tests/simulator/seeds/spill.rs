@@ -200,6 +200,49 @@ fn a_flipped_bit_stops_the_server() {
     seeds().for_each(flipped_bits);
 }
 
+/// Odd seeds take a snapshot first, so that its scan and the compaction that it causes meet the damage before a client does.
+fn flipped_bits_in_a_cache(seed: u64, durability: &str) {
+    let mut run = Run::new(seed, durability);
+    run.work(120);
+    run.world.ask(&mut run.clients[0], "CONFIG SET maxmemory-policy allkeys-lru");
+    run.world.pass(Duration::from_millis(200));
+    for (path, bytes) in run.spill_files() {
+        run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+    }
+    if seed % 2 == 1 {
+        assert_eq!(run.world.ask(&mut run.clients[0], "SAVE").to_string(), "+OK", "seed {seed}");
+    }
+    let mut misses = 0;
+    for (key, value) in run.values.clone() {
+        let reply = run.world.ask(&mut run.clients[0], &format!("GET {key}"));
+        if reply == Value::NullBulk {
+            run.values.remove(&key);
+            misses += 1;
+        } else {
+            assert!(reply == Value::Bulk(value), "wrong value of key {key}; seed {seed}");
+        }
+    }
+    run.world.pass(Duration::from_secs(1));
+    assert!(misses > 0, "seed {seed}");
+    assert_eq!([run.count("spill_damaged_keys"), run.count("evicted_keys")], [misses; 2], "seed {seed}");
+    assert_eq!(run.count("spill_unerased_segments"), 0, "seed {seed}");
+    run.work(20);
+    if durability != "none" {
+        // The evictions were logged, so the keys do not return.
+        run.world.power_cycle(run.world.cores.len() as u16);
+        run.clients = (0..CLIENTS).map(|_| run.world.client()).collect();
+    }
+    run.read_all();
+}
+
+#[test]
+fn a_flipped_bit_costs_a_cache_one_key() {
+    for seed in seeds() {
+        flipped_bits_in_a_cache(seed, "none");
+        flipped_bits_in_a_cache(seed, "batch");
+    }
+}
+
 #[test]
 fn a_misdirected_write_gives_no_wrong_value() {
     for seed in seeds() {
