@@ -86,7 +86,7 @@ def check_log_rotation(folder: Path) -> None:
     port = free_port()
     conf, log = folder / "redis.conf", folder / "redis.log"
     conf.write_text(f"port {port}\nhttp-port 0\ndir {folder}\ndaemonize yes\npidfile redis.pid\nlogfile redis.log\ndbfilename dump.rdb\n")
-    (folder / "dump.rdb").touch()
+    (folder / "other.rdb").touch()
     with daemon(conf, folder / "redis.pid") as pid, Client(port) as client:
         wait_for("startup", lambda: all(text in log.read_text() for text in ("serving:", "  password")))
         assert log.read_text().count("corewheel import") == 1, log.read_text()

@@ -173,7 +173,7 @@ class Standalone(Case):
         self.assertFalse(any(b"v0000" in path.read_bytes() or b"key:1" in path.read_bytes() for path in newest(self.dir).iterdir()))
         keys.write_text(lines[1])
         tool("check", self.dir, "--encryption-key-file", keys)
-        self.start("--encryption-key-file", keys)
+        self.start("--encryption-key-file", keys, "--disk-limit", 0)
         self.assertEqual(wrong_keys(self.client), set())
         self.server.stop()
         damage(next(newest(self.dir).glob("*.spill")))

@@ -149,7 +149,7 @@ def measure_corewheel(options: argparse.Namespace, folder: str) -> float:
     incremental, peak = restart(command, port, memory, folder)
     print(f"restart: {incremental:.2f} s, peak resident memory {(peak - empty) / memory:.2f} times maxmemory")
     # A server without a disk limit writes a snapshot with every value.
-    with limited([*unlimited, "--maxmemory", str(memory * 7)], port, memory * 8):
+    with limited([*unlimited, "--maxmemory", str(memory * 7), "--disk-limit", "0"], port, memory * 8):
         wait_for_data(port)
         save(port)
     full, peak = restart(command, port, memory, folder)

@@ -9,6 +9,7 @@ pub mod args;
 pub mod catalog;
 pub mod certificates;
 pub mod compression;
+pub mod disk_limit;
 pub mod durability;
 mod error;
 pub mod gateway_socket;

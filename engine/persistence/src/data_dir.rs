@@ -1,10 +1,11 @@
 //! The layout of the data directory.
 //!
-//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files ending in `.tmp` are incomplete and ignored. Files ending in
-//! `.kept` are obsolete WAL files waiting to be archived.
+//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `disk-limit` · `log/g{generation}-c{core}-{seq}.log` ·
+//! `log/g{generation}.open` · `snap/{id}/c{core}.snap` · `snap/{id}/manifest` · `c{core}.graph` · `spill/c{core}-{seq}.spill`. Files
+//! ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be archived.
 
 use shards::wal::{Generation, LinkedSegment, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
+use shards::wal::{opening_generation, segment_of, snapshot_id};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -58,6 +59,12 @@ impl DataDir {
         self.root.join(config::namespaces::file::NAME)
     }
 
+    /// The last configured [`disk-limit`](config::disk_limit).
+    #[doc(hidden)]
+    pub fn disk_limit(&self) -> PathBuf {
+        self.root.join(config::disk_limit::FILE_NAME)
+    }
+
     /// Exists while some writes bypass the WAL; see [`crate::snapshot::Unlogged`].
     pub fn unlogged(&self) -> PathBuf {
         self.root.join("unlogged")
@@ -70,7 +77,7 @@ impl DataDir {
 
     /// Whether `name` is a state file or the spill folder in the root.
     pub(crate) fn is_own_entry(&self, name: &str) -> bool {
-        let fixed = [self.node(), self.following(), self.namespaces(), self.unlogged(), self.spill()];
+        let fixed = [self.node(), self.following(), self.namespaces(), self.disk_limit(), self.unlogged(), self.spill()];
         fixed.contains(&self.root.join(name)) || graph_file_core(name).is_some()
     }
 
@@ -113,6 +120,34 @@ impl DataDir {
     pub fn manifest(&self, id: u64) -> PathBuf {
         self.snapshot(id).join(MANIFEST_NAME)
     }
+
+    /// Whether a server has used the directory, even if the `node` file is lost. Blocks on the file system.
+    #[doc(hidden)]
+    pub fn is_used(&self) -> bool {
+        self.node().exists() || names_in(&self.log()).any(|name| is_log_file(&name)) || self.snapshot_ids().next().is_some()
+    }
+
+    /// Whether the last run or a snapshot has left spill segments. Blocks on the file system.
+    #[doc(hidden)]
+    pub fn has_cold_data(&self) -> bool {
+        let has_segments = |id| names_in(&self.snapshot(id)).any(|name| LinkedSegment::of_name(&name).is_some());
+        names_in(&self.spill()).any(|name| crate::spill::is_file_name(&name)) || self.snapshot_ids().any(has_segments)
+    }
+
+    fn snapshot_ids(&self) -> impl Iterator<Item = u64> {
+        names_in(&self.snapshots()).filter_map(|name| snapshot_id(&name))
+    }
+}
+
+/// The entries of a folder. One that cannot be read counts as empty; recovery reports it.
+fn names_in(folder: &Path) -> impl Iterator<Item = String> + use<> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned())
+}
+
+/// Whether `name` is a WAL segment or a generation manifest.
+pub(crate) fn is_log_file(name: &str) -> bool {
+    let name = name.strip_suffix(KEPT).unwrap_or(name);
+    segment_of(name).is_some() || opening_generation(name).is_some()
 }
 
 /// The core that owns the graph file with this name.

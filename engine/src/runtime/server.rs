@@ -38,6 +38,8 @@ enum Mode {
     Member(Box<MemberSetup>),
     /// Standalone and without listeners.
     Offline,
+    /// Standalone, for a task of this process before the real server starts. It leaves no background thread behind.
+    Private,
 }
 
 /// Why the server failed to start or stopped unexpectedly.
@@ -105,7 +107,14 @@ impl Server {
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_native(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
-        Server::start(settings, move |_| Native::open(&backend, Options::default()).map_err(|error| error.to_string()))
+        Server::start(settings, native_opener(backend))
+    }
+
+    /// Starts a standalone server that is meant to end with [`Server::save_and_stop`] before another one starts in this process.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn start_private(settings: Settings, backend: Backend) -> Result<Server, ServerError> {
+        Server::launch(&Arc::new(settings), &native_opener(backend), Mode::Private, false)
     }
 
     /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
@@ -148,6 +157,7 @@ impl Server {
         }
         shared.following.remember(is_half);
         let listens = !matches!(mode, Mode::Offline);
+        let has_background_threads = listens && !matches!(mode, Mode::Private);
         if !listens {
             // A replica set's first snapshot precedes the choice of its feature level, so it must not be incremental.
             shared.definitions().shared_level().set(shards::wal::FeatureLevel::V4);
@@ -199,7 +209,7 @@ impl Server {
                 Ok(WorkerEvent::Open(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
             }
         }
-        if listens {
+        if has_background_threads {
             let pinned_cpus = if settings.pins_workers { settings.cpus.clone() } else { Vec::new() };
             prefault::start(prefaulters, pinned_cpus).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
@@ -217,7 +227,8 @@ impl Server {
     }
 
     /// Takes a snapshot as soon as recovery has finished, then stops.
-    fn save_and_stop(self) -> Result<(), ServerError> {
+    #[doc(hidden)]
+    pub fn save_and_stop(self) -> Result<(), ServerError> {
         while !self.shared.loading.is_over() && !self.threads.iter().any(thread::JoinHandle::is_finished) {
             thread::sleep(Duration::from_millis(10));
         }
@@ -254,6 +265,10 @@ impl Server {
         let refused = self.shared.loading.refusal().map(ServerError::Refused);
         refused.or(failure).map_or(Ok(()), Err)
     }
+}
+
+fn native_opener(backend: Backend) -> impl Fn(CoreId) -> Result<Native, String> + Clone + Send + 'static {
+    move |_| Native::open(&backend, Options::default()).map_err(|error| error.to_string())
 }
 
 #[expect(clippy::too_many_arguments, reason = "the worker thread's startup inputs")]

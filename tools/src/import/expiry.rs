@@ -122,7 +122,7 @@ impl Import {
             }
             return at_ms;
         }
-        if !std::mem::replace(&mut state.in_use, true) {
+        if !std::mem::replace(&mut state.in_use, true) && !self.is_startup {
             announce();
         }
         if SUSPENDED.contains(&at_ms) {

@@ -10,6 +10,8 @@ pub(crate) mod probe;
 pub(crate) mod psync;
 mod reference;
 pub(crate) mod report;
+pub mod staging;
+pub mod startup;
 mod text;
 pub(crate) mod verify;
 mod verify_files;
@@ -43,6 +45,9 @@ const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Items between progress checks.
 const ITEMS_PER_CHECK: u32 = 256;
+/// What the report calls the commands at the end of an AOF that a crash has cut off.
+const TRUNCATED_COMMAND: &str = "truncated command";
+const UNFINISHED_COMMAND: &str = "command of an unfinished transaction";
 
 /// Import data from a file or from a running Redis, Valkey or etcd server.
 ///
@@ -210,6 +215,8 @@ pub(crate) struct Import {
     pub(super) occupied: bool,
     /// The source is a server, so its snapshot cannot be resumed midway.
     live: bool,
+    /// It runs at a server's [first start](startup). No client sees the target, and the log must not name keys.
+    is_startup: bool,
     rules: ExpiryRules,
     /// The scan that suspends the expiry times before a new horizon.
     horizon_scan: Option<Scan>,
@@ -234,12 +241,18 @@ impl Import {
         options: &ImportOptions,
         stop: Stop,
         file: PositionFile,
-        mut position: Position,
+        position: Position,
         bytes: Option<u64>,
     ) -> Result<Import, ToolError> {
         let (address, tls) = options.server("--to", &options.to)?;
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
-        let mut peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
+        let peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
+        let import = Import::over(peer, stop, file, position, Progress::new("import", bytes, options.quiet))?;
+        Ok(Import { replace: options.existing == Existing::Replace, live: bytes.is_none(), ..import })
+    }
+
+    /// An import of files into the target `peer`, which keeps existing keys.
+    fn over(mut peer: Peer, stop: Stop, file: PositionFile, mut position: Position, progress: Progress) -> Result<Import, ToolError> {
         let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
         position.started_empty |= position.tally.total() == 0 && !occupied;
         if position.suspension.in_use {
@@ -252,11 +265,12 @@ impl Import {
             pipeline: Pipeline::new(peer),
             position,
             file,
-            progress: Progress::new("import", bytes, options.quiet),
+            progress,
             stop,
-            replace: options.existing == Existing::Replace,
+            replace: false,
             occupied,
-            live: bytes.is_none(),
+            live: false,
+            is_startup: false,
             items_seen: 0,
             saved: Instant::now(),
             bytes_before: 0,
@@ -414,6 +428,7 @@ impl Import {
         let tally = &mut self.position.tally;
         let item = match reader.next() {
             Ok(item) => item,
+            Err(error) if self.is_startup => return Err(ToolError::new(error.to_string())),
             Err(error) => return Err(ToolError::new(reader.describe(&error))),
         };
         match item {
@@ -434,7 +449,11 @@ impl Import {
                 }
                 let counts = tally.db(db);
                 (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
-                tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
+                if self.is_startup {
+                    tally.skip(reader.type_name(kind), kind.reason());
+                } else {
+                    tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
+                }
             }
             Item::Key(entry) => self.store(entry.into(), self.replace)?,
             Item::End => return Ok(false),
@@ -503,10 +522,10 @@ impl Import {
         }
         let tally = &mut self.position.tally;
         if left > 0 {
-            tally.skip("truncated command", "the file ends inside it");
+            tally.skip(TRUNCATED_COMMAND, "the file ends inside it");
         }
         for _ in 0..abandoned {
-            tally.skip("command of an unfinished transaction", "the file ends before EXEC");
+            tally.skip(UNFINISHED_COMMAND, "the file ends before EXEC");
         }
         Ok(())
     }

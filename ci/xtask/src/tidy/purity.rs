@@ -44,6 +44,7 @@ const PURE: &[Pure] = &[
             // The program, and reading the configuration.
             "engine/src/bin/corewheel/certificates.rs",
             "engine/src/bin/corewheel/daemon.rs",
+            "engine/src/bin/corewheel/data_directory.rs",
             "engine/src/bin/corewheel/demo",
             "engine/src/bin/corewheel/force_recover.rs",
             "engine/src/bin/corewheel/healthcheck.rs",
@@ -52,6 +53,7 @@ const PURE: &[Pure] = &[
             "engine/config/src/args/mod.rs",
             "engine/config/src/args/warnings.rs",
             "engine/config/src/certificates.rs",
+            "engine/config/src/disk_limit.rs",
             "engine/config/src/redis_conf/tests.rs",
             "engine/config/src/replica_set/",
             "engine/config/src/settings/bind.rs",

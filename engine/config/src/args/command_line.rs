@@ -24,7 +24,8 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub options: ServerOptions,
 
-    /// Disk space in --dir for data that does not fit in --maxmemory, such as 80gb. Default: all data stays in memory.
+    /// Disk space in --dir for data that does not fit in --maxmemory, such as 80gb; 0 keeps all data in memory. Default: the
+    /// directory's previous value, or 0.
     #[arg(long, value_name = "BYTES")]
     disk_limit: Option<String>,
 

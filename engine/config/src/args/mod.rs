@@ -4,6 +4,7 @@ mod apply;
 mod command_line;
 mod fixed;
 mod otel;
+mod redis_data;
 mod sources;
 mod warnings;
 
@@ -11,6 +12,8 @@ pub use super::ConfigError;
 pub(super) use apply::{known_names, settings_from};
 pub use command_line::{LoadedConfig, ServerArgs};
 pub use fixed::{FIXED, Fixed};
+#[doc(hidden)]
+pub use redis_data::redis_data_to_load;
 pub use sources::{ConfigSources, Source};
 
 use crate::archive::{ArchiveConfig, ArchiveOptions};
@@ -18,7 +21,6 @@ use crate::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
 use crate::keyring::Keyring;
 use crate::namespaces::file;
 use crate::replica_set::{ReplicaSetConfig, cluster_port_offset};
-use crate::settings::extended::{DISK_LIMIT, DISK_LIMIT_PER_CORE_MIN, DISK_SPILL_ALL};
 use crate::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, parse_bytes, read_keys};
 use auth::Users;
 use base::slot_map::CORE_COUNT_MAX;
@@ -346,7 +348,7 @@ impl ServerOptions {
             settings.set_namespaces(kept).map_err(ConfigError::Conflict)?;
         }
         self.resolve_cpus_and_ports(&mut settings)?;
-        check_disk_limit(&settings)?;
+        crate::disk_limit::resolve(&mut settings)?;
         if port_is_directive && settings.port == 0 {
             settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
             if settings.listens.is_empty() && settings.tls.port.is_none() {
@@ -616,17 +618,6 @@ pub fn human_bytes(bytes: u64) -> String {
 /// Clap value parser for sizes.
 pub fn check_bytes(text: &str) -> Result<String, String> {
     parse_bytes(text).map(|_| text.to_owned())
-}
-
-fn check_disk_limit(settings: &Settings) -> Result<(), ConfigError> {
-    let (bytes, bytes_min): (u64, _) = (DISK_LIMIT.get(settings), DISK_LIMIT_PER_CORE_MIN * settings.cpus.len() as u64);
-    Err(ConfigError::Conflict(match bytes {
-        0 if DISK_SPILL_ALL.text(settings) == "yes" => "disk-spill-all needs --disk-limit".into(),
-        0 => return Ok(()),
-        _ if settings.dir.is_none() => "--disk-limit needs --dir".into(),
-        _ if bytes < bytes_min => format!("--disk-limit must be at least {} for each core", human_bytes(DISK_LIMIT_PER_CORE_MIN)),
-        _ => return Ok(()),
-    }))
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Warnings about a valid configuration that may not do what its author expects.
 
-use super::ConfigSources;
-use crate::redis_conf::directives::without_effect;
+use super::{ConfigSources, human_bytes, redis_data_to_load};
+use crate::redis_conf::directives::{DATA_FILES, without_effect};
 use crate::settings::Settings;
+use crate::settings::extended::DISK_LIMIT;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -26,11 +27,21 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         ),
     ];
     warnings.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
-    for path in redis_data(settings, sources) {
-        let path = path.display();
-        warnings.push(format!(
-            "{path} contains Redis data, which is not loaded at startup; load it with `corewheel import {path} --to HOST:PORT`"
-        ));
+    let disk_bytes: u64 = DISK_LIMIT.get(settings);
+    if disk_bytes > 0 && sources.get("disk-limit").is_none() {
+        let limit = human_bytes(disk_bytes);
+        warnings.push(format!("disk-limit is not set, so the directory's previous {limit} applies; --disk-limit 0 turns it off"));
+    }
+    // A start reports a refusal itself.
+    if let Ok(loaded) = redis_data_to_load(settings, sources) {
+        let is_loaded = |path: &PathBuf| loaded.as_ref().is_some_and(|loaded| loaded.starts_with(path));
+        for path in redis_data(settings, sources).iter().filter(|path| !is_loaded(path)) {
+            let path = path.display();
+            warnings.push(format!(
+                "{path} contains Redis data that this start does not load; move it away, or load it with \
+                 `corewheel import {path} --to HOST:PORT`"
+            ));
+        }
     }
     for (name, password) in [("requirepass", &settings.password), ("masterauth", &settings.origin_password)] {
         if password.as_ref().is_some_and(|password| password.bytes().trim_ascii() != password.bytes()) {
@@ -42,7 +53,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
 
 /// The RDB and AOF files in the data directory. Recovery reports a directory that cannot be read.
 fn redis_data(settings: &Settings, sources: &ConfigSources) -> BTreeSet<PathBuf> {
-    let configured = ["dbfilename", "appenddirname", "appendfilename"].map(|name| sources.text(name));
+    let configured = DATA_FILES.map(|name| sources.text(name));
     let is_redis_data = |path: &PathBuf| {
         let has_name = |name: &str| path.file_name() == Some(name.as_ref());
         configured.into_iter().flatten().chain(["appendonlydir"]).any(has_name)

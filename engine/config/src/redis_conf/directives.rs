@@ -46,7 +46,7 @@ pub const UNSUPPORTED: &[Unsupported] = &[
     unsupported("unixsocketgroup", "", "put the socket in a setgid directory owned by that group"),
 ];
 
-/// Directives that are accepted at startup with any value, and discarded.
+/// Directives that are accepted at startup with any value, and not stored in the settings.
 pub(crate) const DISCARDED: &[&str] = &[
     "active-defrag-cycle-us",
     "always-show-logo",
@@ -140,6 +140,9 @@ pub(crate) const DISCARDED: &[&str] = &[
 /// Directives that the binary applies to its own process at startup.
 pub const PROCESS: &[&str] = &["daemonize", "logfile", "pidfile"];
 
+/// Directives that name Redis's data files. Only a first start reads them, to load that data.
+pub(crate) const DATA_FILES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
+
 /// Directives that take more than one argument.
 pub(super) const VARIADIC: &[&str] = &[
     "access-log-prefixes",
@@ -169,7 +172,7 @@ pub fn without_effect() -> impl Iterator<Item = &'static str> {
         .iter()
         .map(|inert| inert.0)
         .filter(|name| !PROCESS.contains(name) && UNSUPPORTED.iter().all(|directive| directive.name != *name));
-    inert.chain(DISCARDED.iter().copied()).chain(["maxmemory-samples", "tcp-keepalive"])
+    inert.chain(DISCARDED.iter().copied()).chain(["maxmemory-samples", "tcp-keepalive"]).filter(|name| !DATA_FILES.contains(name))
 }
 
 /// Whether the value is a path that Redis would resolve relative to `dir`.

@@ -22,13 +22,23 @@ pub const DISK_SPILL_ALL: Extended = Extended { name: "disk-spill-all", default:
 pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 pub const HTTP_CONNECTIONS_MAX: Extended = Extended { name: "http-max-connections", default: "1024" };
 pub const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
+pub const LOAD_REDIS_DATA: Extended = Extended { name: "load-redis-data", default: "yes" };
 pub const OTLP_METRICS_EVERY_S: Extended = Extended { name: "otlp-metrics-every-s", default: "0" };
 pub const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
 pub const SQL_MEMORY_MIB: Extended = Extended { name: "sql-memory-mb", default: "0" };
 
 impl Extended {
     pub fn text(self, settings: &Settings) -> &str {
-        settings.inert.iter().skip(INERT.len()).find(|(name, _)| *name == self.name).map_or(self.default, |(_, text)| text)
+        self.stored(settings).unwrap_or(self.default)
+    }
+
+    /// Whether it was given a value, even the default one.
+    pub fn is_set(self, settings: &Settings) -> bool {
+        self.stored(settings).is_some()
+    }
+
+    fn stored(self, settings: &Settings) -> Option<&str> {
+        settings.inert.iter().skip(INERT.len()).find(|(name, _)| *name == self.name).map(|(_, text)| text.as_str())
     }
 
     /// The value of a `Count` or `Bytes` setting.
@@ -36,7 +46,7 @@ impl Extended {
         self.text(settings).parse().unwrap_or_else(|_| panic!("the kind of {} admits only values of its type", self.name))
     }
 
-    pub(super) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
+    pub(crate) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
         settings.inert.retain(|(name, _)| *name != self.name);
         settings.inert.push((self.name, text.to_owned()));
         Ok(())

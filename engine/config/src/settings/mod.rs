@@ -553,6 +553,7 @@ impl Settings {
             ("http-max-connections", _) => {
                 table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))
             }
+            ("load-redis-data", _) => table::REDIS_DATA_MODES.check(value).and_then(|value| extended::LOAD_REDIS_DATA.store(self, &value)),
             ("otlp-metrics-every-s", _) => {
                 table::OTLP_INTERVAL.check(value).and_then(|value| extended::OTLP_METRICS_EVERY_S.store(self, &value))
             }

@@ -1,7 +1,7 @@
 //! The table of settings.
 
 use super::accessors::{field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes};
-use super::extended::{KEYSPACE_SCOPE, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S};
+use super::extended::{KEYSPACE_SCOPE, LOAD_REDIS_DATA, OTLP_METRICS_EVERY_S, RESTORE_POINT_EVERY_S};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
@@ -23,6 +23,7 @@ pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DISK_BYTES: Kind = Bytes(0, 1 << 50);
 pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
+pub(super) const REDIS_DATA_MODES: Kind = Word(&["yes", "partial", "no"]);
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
 /// Every setting, in alphabetical order, except the inert parameters; see [`Settings::inert`](super::Settings::inert).
@@ -132,7 +133,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "disk-limit",
-        summary: "Disk space in the data directory for data that does not fit in maxmemory; 0 keeps all data in memory.",
+        summary: "Disk space in the data directory for data that does not fit in maxmemory, or 0. The directory remembers it.",
         kind: DISK_BYTES,
         get: |s| DISK_LIMIT.text(s).to_owned(),
         set: None,
@@ -257,6 +258,13 @@ pub static SETTINGS: &[Setting] = &[
         .summary("Logarithmic factor of the LFU counter. Higher values need more accesses per increment."),
     field!("list-max-listpack-size", pack_limits.list, Count(i32::MIN as i64, I32_MAX, "elements"))
         .summary("Maximum length of a compactly encoded list. -1 to -5 limit its size to 4, 8, 16, 32 or 64 KiB; lower values act as -5."),
+    Setting {
+        name: "load-redis-data",
+        summary: "Whether a first start from a redis.conf loads its RDB or AOF. With partial, it skips what is not supported.",
+        kind: REDIS_DATA_MODES,
+        get: |s| LOAD_REDIS_DATA.text(s).to_owned(),
+        set: None,
+    },
     field!("log-compression", log_compression, Word(&["none", "lz4", "zstd"]))
         .summary("Compression of new WAL and snapshot data. Existing files are unchanged."),
     Setting {

@@ -3,7 +3,7 @@
 use super::chunks::{read_front, read_whole};
 use super::error::{Loss, RecoveryError};
 use super::plan::{History, Missing, RequiredStream};
-use crate::data_dir::{DataDir, KEPT, UNFINISHED};
+use crate::data_dir::{DataDir, UNFINISHED, is_log_file};
 use crate::snapshot::Unlogged;
 use crate::task::TaskContext;
 use netio::file::Listed;
@@ -206,11 +206,6 @@ async fn list_own(ctx: &TaskContext, path: &Path, is_own: impl Fn(&str) -> bool)
         }
     }
     Ok(finished)
-}
-
-fn is_log_file(name: &str) -> bool {
-    let name = name.strip_suffix(KEPT).unwrap_or(name);
-    segment_of(name).is_some() || opening_generation(name).is_some()
 }
 
 /// Deletes a snapshot that has no manifest. Unknown files are left in place, along with their directory.

@@ -22,6 +22,7 @@ impl Start {
     pub(super) async fn prepare_member(&self, inventory: &Inventory) -> Result<Recovered, Failed> {
         if self.is_first() {
             inventory.upgrade_format(&self.ctx, &self.directory).await?;
+            self.remember_disk_limit().await?;
             self.server.snapshots().open(&[], inventory.snapshot_next);
             self.restore_waiting_users().await;
             // The directory is locked now, so the replication shard may open its log.

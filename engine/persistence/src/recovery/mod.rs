@@ -109,6 +109,8 @@ struct Start {
     /// Random bytes for the node ID of a new directory.
     random_id: [u8; 16],
     now_ms: u64,
+    /// On core 0, what the `disk-limit` file must contain.
+    disk_limit_text: Option<String>,
 }
 
 impl Recovery {
@@ -123,7 +125,7 @@ impl Recovery {
         now: netio::Now,
     ) -> Recovery {
         let task = Task::new(FileOwner::Load, |ctx| {
-            let start = Start { ctx, me, placement, server, directory, keys, random_id, now_ms: now.wall.0 };
+            let start = Start { ctx, me, placement, server, directory, keys, random_id, now_ms: now.wall.0, disk_limit_text: None };
             async move {
                 let server = start.server.clone();
                 start.recover().await.map_err(|failed| match failed {
@@ -168,10 +170,11 @@ impl From<Refused> for Failed {
 }
 
 impl Start {
-    async fn recover(self) -> Result<Recovered, Failed> {
+    async fn recover(mut self) -> Result<Recovered, Failed> {
         let loading = self.server.recovery();
         if self.is_first() {
-            let spills = self.ctx.with_shard(|state| state.shard.spills()).await;
+            let (spills, settings) = self.ctx.with_shard(|state| (state.shard.spills(), state.settings.clone())).await;
+            self.disk_limit_text = config::disk_limit::file_text(&settings);
             let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::initial(spills) };
             let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
             if !self.server.is_member() {
@@ -222,6 +225,7 @@ impl Start {
                 self.ctx.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
             }
             inventory.upgrade_format(&self.ctx, &self.directory).await?;
+            self.remember_disk_limit().await?;
             self.open_generation(&inventory, &decision, clock_ms).await?;
             self.delete_namespace_file().await?;
             for id in &inventory.unfinished {
@@ -239,6 +243,17 @@ impl Start {
     /// Whether this is core 0, which coordinates recovery.
     fn is_first(&self) -> bool {
         self.me == CoreId(0)
+    }
+
+    /// Stores `disk-limit` for later starts that omit it. A start that fails before this changes nothing.
+    async fn remember_disk_limit(&self) -> Result<(), RecoveryError> {
+        let Some(text) = &self.disk_limit_text else { return Ok(()) };
+        let path = self.directory.disk_limit();
+        // Rewriting an unchanged file could fail on a full disk.
+        if !chunks::read_whole(&self.ctx, &path).await.is_ok_and(|stored| stored.starts_with(text.as_bytes())) {
+            self.ctx.write_file(&path, text.as_bytes()).await?;
+        }
+        Ok(())
     }
 
     /// Persists the decision in a generation manifest, which binds all later starts.

@@ -10,6 +10,7 @@ mod cluster_backups;
 mod config_command;
 mod connect;
 mod daemon;
+mod data_directory;
 mod demo;
 mod force_recover;
 mod gateway_process;
@@ -29,8 +30,8 @@ use engine::memory::capacity_forecast;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
 use gateway_process::GatewayProcess;
-use netio::Choice;
 use netio::signals::{Signal, Signals};
+use netio::{Backend, Choice};
 use persistence::snapshot::AfterSave;
 use persistence::spill::SpillSpace;
 use reload::Reloader;
@@ -57,7 +58,7 @@ struct Program {
 
 const EXAMPLES: &str = "Examples:
   corewheel server                       Serve on port 6379 using all cores
-  corewheel server redis.conf            Start from a Redis configuration file
+  corewheel server redis.conf            Start from a Redis configuration file and its data
   corewheel demo                         Try it with sample data
   corewheel cli SET greeting hello       Run a command; omit it for a prompt
   corewheel status                       Show the server's status
@@ -260,6 +261,10 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
     logging::switch(config.settings.logging.clone());
     logging::hide_user_data(config.settings.hides_user_data);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    // In a hot restart, the previous process has prepared the directory and still uses it.
+    if !take_over && let Err(why) = data_directory::prepare(&config, &sources) {
+        return complain(EXIT_FAILED, &why);
+    }
     let reloader = Reloader::new(args, sources, &config.settings);
     serve(config, take_over, &daemon, reloader)
 }
@@ -372,13 +377,16 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     if may_lack_ports {
         fit_ports(&mut settings);
     }
+    Server::start_native(settings, choose_backend(io)?)
+}
+
+fn choose_backend(io: IoChoice) -> Result<Backend, ServerError> {
     let choice = match io {
         IoChoice::Auto => Choice::Auto,
         IoChoice::Uring => Choice::Uring,
         IoChoice::Epoll => Choice::Epoll,
     };
-    let backend = netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))?;
-    Server::start_native(settings, backend)
+    netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))
 }
 
 /// Disables or moves the per-core ports if one is in use, as happens when two servers have adjacent main ports.
