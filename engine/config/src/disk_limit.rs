@@ -14,7 +14,7 @@ use std::path::Path;
 /// The file's name.
 pub const FILE_NAME: &str = "disk-limit";
 
-/// Starts the file's only line, and tells it from a user's file of the same name.
+/// Starts the file's only line, and distinguishes it from a user's file of the same name.
 const PREFIX: &str = "corewheel disk-limit ";
 
 /// What the file must contain, or `None` if the directory never had the setting.
