@@ -67,6 +67,8 @@ GROUPS = {
     "document": "json jsonb",
     "array": "int4[] text[] numeric[]",
     "any": " ".join(VALID),
+    # PostgreSQL 15 lacks min(bytea), which we need for ctid.
+    "not_bytea": " ".join(name for name in VALID if name != "bytea"),
 }
 POOLS |= {group: [value for name in names.split() for value in POOLS[name]] for group, names in GROUPS.items()}
 POOLS |= {
@@ -203,7 +205,8 @@ QUERY_TEMPLATES = """
 {sum avg max variance stddev}(x) FROM (VALUES (<float4>), (<decimal>), (<decimal>)) t (x)
 {sum avg min}(x) FROM (VALUES (<interval>), (<interval>)) t (x)
 {bool_and bool_or count array_agg}(x) FROM (VALUES (<bool>), (<bool>)) t (x)
-{min json_agg jsonb_agg}(x) FROM (VALUES (<any>), (NULL)) t (x)
+min(x) FROM (VALUES (<not_bytea>), (NULL)) t (x)
+{json_agg jsonb_agg}(x) FROM (VALUES (<any>), (NULL)) t (x)
 {string_agg json_object_agg jsonb_object_agg}(x, y) FROM (VALUES (<text>, <text>), (<text>, <text>)) t (x, y)
 * FROM generate_series(<n>, <n>, {<n> 0.7})
 * FROM generate_series('2024-01-31'::{date timestamp}, '2024-05-01', '1 mon')
@@ -220,7 +223,7 @@ UNSUPPORTED = [
     "'1'::money",
     "substring('aaa' FROM '(a+?){0,2}')",
     r"'aa' ~ '(a)\1'",
-    "'ab' ~ 'a(?=b)'",
+    "regexp_match('ab', 'a(?=b)')",
     "to_char(now(), 'DDth')",
     "to_char(1, 'RN')",
     "to_tsvector('french', 'a')",
@@ -231,5 +234,6 @@ UNSUPPORTED = [
 QUADRATIC = [
     "repeat('a', 4000000) LIKE '%' || repeat('a', 2000000) || 'b'",
     "regexp_count(repeat('a', 4000000), 'a(.*b)?')",
+    "repeat('a', 4000000) ~ '(?=.*b)'",
     "('[' || repeat('true,', 300000) || 'null]')::jsonb @> ('[' || repeat('null,', 300000) || 'null]')::jsonb",
 ]

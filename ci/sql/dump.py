@@ -11,6 +11,11 @@ from pathlib import Path
 from judge.sql import Endpoint, Postgres, SqlServer
 
 CONTENTS = Path(__file__).resolve().parents[1] / "fixtures/sql/contents_v2.sql"
+# These views can be restored only after the primary key, and the owner's missing privileges only after the rows.
+LATE_DEFINITIONS = """CREATE SCHEMA late; CREATE TABLE late.author (id int PRIMARY KEY, name text); INSERT INTO late.author VALUES (1, 'a');
+    CREATE VIEW late.totals AS SELECT id, name, count(*) FROM late.author GROUP BY id; CREATE VIEW late.above AS TABLE late.totals;
+    CREATE MATERIALIZED VIEW late.stored AS SELECT id, name FROM late.author GROUP BY id;
+    REVOKE INSERT, DELETE ON late.author FROM CURRENT_USER; REVOKE CREATE ON SCHEMA late FROM CURRENT_USER;"""
 
 
 def create(endpoint: Endpoint, database: str, script: str = "") -> None:
@@ -34,7 +39,7 @@ def contents(endpoint: Endpoint, database: str) -> list[str]:
 
 def main() -> None:
     files = [Path(argument) for argument in sys.argv[1:] if argument != "--quick"] or [CONTENTS]
-    script = "ALTER SCHEMA public OWNER TO CURRENT_USER;" + "".join(path.read_text() for path in files)
+    script = "ALTER SCHEMA public OWNER TO CURRENT_USER;" + LATE_DEFINITIONS + "".join(path.read_text() for path in files)
     with SqlServer() as ours, Postgres() as reference:
         # Both servers need the same owner.
         with ours.engine.client() as engine:

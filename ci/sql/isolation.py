@@ -86,6 +86,9 @@ SCHEDULES = {
     f"b! {get(1)} FOR NO KEY UPDATE",
     "unrelated DDL": "a TRUNCATE child; b CREATE TABLE unrelated (k int); b ROLLBACK",
     "one name created twice": "a CREATE TABLE unrelated (k int); b! CREATE TABLE unrelated (k int); a ROLLBACK; b ROLLBACK",
+    "purge by ctid": f"a {put(1, 11)}; b! DELETE FROM t WHERE ctid IN (SELECT ctid FROM t WHERE v = 10 LIMIT 5)",
+    "purge by a list of ctids": f"a {put(1, 11)}; b! DELETE FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t WHERE v = 10))",
+    "update joined by ctid": f"a {put(1, 11)}; b! UPDATE t SET v = 0 FROM (SELECT ctid FROM t WHERE v = 10) x WHERE t.ctid = x.ctid",
     "KEY SHARE beside an update": f"a {get(1)} FOR KEY SHARE; b {put(1, 12)}; b COMMIT; c! DELETE FROM t WHERE k = 1",
 }
 MODES = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"]

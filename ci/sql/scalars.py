@@ -62,6 +62,12 @@ def regex(rng: random.Random, depth: int) -> str:
     return "|".join("".join(atom() for _ in range(rng.randint(1, 3))) for _ in range(rng.choice([1, 1, 2])))
 
 
+def lookaround(rng: random.Random, depth: int) -> str:
+    inner = lookaround(rng, depth - 1) if depth > 0 and rng.random() < 0.3 else regex(rng, 1)
+    constraint = f"({rng.choice(['?=', '?!', '?<=', '?<!'])}{inner})"
+    return rng.choice(["^{}", "a{}", "{}b", "^(a{}|b)+$", "^({}.)*$", ".{}é"]).format(constraint)
+
+
 def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     for names, texts in SPELLINGS.items():
         for name in names.split():
@@ -71,6 +77,9 @@ def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     for _ in range(samples * 10):
         arguments = f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 9)))}', '{regex(rng, rng.randint(1, 2))}'"
         yield rf"regexp_match({arguments}), regexp_replace({arguments}, '<\&:\1>', 'g')"
+    for _ in range(samples * 20):
+        yield f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 5)))}' ~ '{lookaround(rng, 2)}'"
+    yield from (f"'aB' ~* '{pattern}'" for pattern in ["a(?=b)", "(?=a", "(?=a))", "(?=a)*", "(?<!a)b"])
 
 
 def check_binary_formats(ours: Connection, reference: Connection) -> None:

@@ -211,6 +211,27 @@ class Tables(unittest.TestCase):
         for sql, feature in UNSUPPORTED.items():
             self.assertRegex(str(observe(connection, sql)), f"0A000.*{feature}")
 
+    def test_a_handler_for_all_errors_does_not_hide_a_missing_feature(self) -> None:
+        connection = self.enterContext(self.ours.connect())
+        back_reference = r"PERFORM 'aa' ~ '(a)\1'"
+        for statement, condition, expected in [
+            (back_reference, "OTHERS", "0A000"),
+            ("PERFORM to_tsvector('french', 'a')", "OTHERS", "0A000"),
+            (back_reference, "feature_not_supported", "DO"),
+            ("RAISE feature_not_supported", "OTHERS", "DO"),
+            ("PERFORM 'NaN'::numeric::int", "OTHERS", "DO"),
+        ]:
+            self.assertEqual(outcome(connection, f"DO $$BEGIN {statement}; EXCEPTION WHEN {condition} THEN END$$"), expected, statement)
+
+    def test_copy_computes_each_default_after_the_row_before(self) -> None:
+        connection = self.enterContext(self.ours.connect())
+        connection.execute("""CREATE TABLE copied (number int, note text);
+            CREATE FUNCTION next_number() RETURNS int LANGUAGE sql AS 'SELECT count(*)::int + 1 FROM copied';
+            ALTER TABLE copied ALTER number SET DEFAULT next_number()""")
+        with connection.cursor().copy("COPY copied (note) FROM STDIN") as copy:
+            copy.write("a\nb\nc\n")
+        self.assertEqual(outcome(connection, "SELECT number FROM copied ORDER BY note"), [(1,), (2,), (3,)])
+
     def test_every_format_opens(self) -> None:
         for version, suffix in FORMATS.items():
             sessions, server = self.database(f"format{version}"), SqlServer()

@@ -23,3 +23,26 @@ begin; set local app.committed = '1'; commit; select current_setting('app.commit
 begin; set app.undone = '1'; rollback; select current_setting('app.undone');
 begin; savepoint s; set local app.nested = '1'; rollback to s; select current_setting('app.nested'); commit; select current_setting('app.nested');
 set app.cleared = '1'; reset all; select current_setting('app.cleared'), current_setting('app.never', true);
+-- A volatile function sees the rows that its statement has written, whichever clause calls it.
+create table invoice (number int, note text); create table source (n int primary key); insert into source values (1), (2), (3);
+create function next_number() returns int language sql as 'select coalesce(max(number), 0) + 1 from invoice';
+insert into invoice select next_number() from generate_series(1, 3) returning *;
+insert into invoice select next_number() from source returning *;
+insert into invoice select (select next_number() where n > 0) from source returning *;
+insert into invoice select number from source, lateral (select next_number() as number where n > 0) numbers returning *;
+with numbers as (select next_number() from source) insert into invoice table numbers returning *;
+insert into invoice values ((select next_number())), ((select next_number())) returning *;
+insert into invoice select 100 + n from source where next_number() < 103 returning *;
+update invoice set number = (select next_number() where number > 0) where number < 4 returning *;
+update invoice set number = next_number() from source where number = n + 3 returning number;
+update invoice set number = 200 where number < 10 and next_number() < 200 returning number;
+delete from invoice where number = 200 or (number > 100 and next_number() > 0) returning next_number() > 0;
+merge into invoice using (select n, next_number() as wanted from source) s on false when not matched then insert values (wanted);
+select * from invoice order by 1; truncate invoice; alter table invoice alter number set default next_number();
+insert into invoice (note) select 'x' from source returning *; update invoice set number = default returning *;
+create table seat (n int); create function has_room(int) returns bool language sql as 'select count(*) < 2 from seat where n = $1';
+alter table seat add check (has_room(n)); insert into seat select 1 from source; insert into seat table source; update seat set n = 9;
+create function guest_count() returns int8 language sql as 'select count(*) from seat';
+delete from seat where guest_count() > 1 returning guest_count();
+-- A sequence advances in step with the rows.
+create table ticket (id serial, copy int); insert into ticket (copy) select nextval('ticket_id_seq') from source returning *;

@@ -29,3 +29,10 @@ create view fixed as select 'now'::timestamptz < now() as past, 'now' as word, '
   timestamptz '2024-01-01' as instant, date '2024-01-01' as d, (select '{2024-01-01}'::timestamptz[]) as list, nextval('counter');
 create materialized view stored as select instant from fixed where instant in ('2024-01-01', '2025-01-01') union all select '2024-06-01';
 set timezone = 'UTC'; alter sequence counter rename to renamed; table fixed; refresh materialized view stored; table stored;
+-- A view that groups by a primary key depends on it.
+create table writer (id int primary key, name text); create view per_id as select id, count(*) from writer group by id;
+create view per_writer as select id, name, count(*) from writer group by id; create view above as table per_writer;
+select ev_class::regclass::text from pg_depend join pg_rewrite r on r.oid = objid where refclassid = 'pg_constraint'::regclass;
+alter table writer drop constraint writer_pkey; alter table writer drop constraint writer_pkey cascade; table per_writer; table per_id;
+alter table writer add primary key (id); create view per_writer as select id, name from writer group by id;
+alter table writer drop id cascade; table per_writer;

@@ -24,9 +24,24 @@ pub(crate) struct SessionLocks {
     /// With whether each is exclusive.
     pub(crate) of_transaction: Vec<(Key, bool)>,
     awaited: Option<(Key, bool)>,
+    /// The counts of the session's locks before the statement first locked each of them.
+    before_statement: BTreeMap<Key, [usize; 2]>,
 }
 
 impl SessionLocks {
+    pub(crate) fn start_statement(&mut self) {
+        self.before_statement.clear();
+    }
+
+    /// Gives up what a statement that is about to run again has locked. Its client will unlock each key only once.
+    pub(crate) fn undo_statement(&mut self) {
+        for (key, before) in std::mem::take(&mut self.before_statement) {
+            if let Some((_, counts)) = self.of_session.get_mut(&key) {
+                *counts = [counts[0].min(before[0]), counts[1].min(before[1])];
+            }
+        }
+    }
+
     pub(crate) fn describe(&self) -> Vec<HeldLock> {
         let session = self.of_session.iter().flat_map(|(key, (_, counts))| {
             [false, true].into_iter().filter(|mode| counts[usize::from(*mode)] > 0).map(|mode| (*key, mode))
@@ -44,7 +59,12 @@ impl SessionLocks {
         let is_free = |key: &Key, (_, counts): &mut (Transaction, [usize; 2])| {
             *counts == [0; 2] && !self.of_transaction.iter().any(|(own, _)| own == key)
         };
-        self.of_session.extract_if(.., is_free).map(|(_, (holder, _))| holder).collect()
+        let mut holders = Vec::new();
+        for (key, (holder, _)) in self.of_session.extract_if(.., is_free) {
+            self.before_statement.remove(&key);
+            holders.push(holder);
+        }
+        holders
     }
 
     pub(crate) fn unlock_all(&mut self) {
@@ -55,8 +75,6 @@ impl SessionLocks {
 impl Context {
     /// Evaluates `pg_advisory_lock` or one of its relatives.
     pub(crate) fn advisory_lock(&self, function: &str, args: &[Datum]) -> Result<Datum> {
-        // A restart would repeat the call, so the catalog that the statement was planned with is verified first.
-        self.wait(self.transaction().finish_statement())?;
         let key = match *args {
             [Datum::Int(key)] => [(key >> 32) as u32, key as u32, 1],
             [Datum::Int(high), Datum::Int(low)] => [high as u32, low as u32, 2],
@@ -101,7 +119,9 @@ impl Context {
         }
         let locks = &mut self.session().variables().locks;
         if !ends_with_transaction {
-            locks.of_session.entry(key).or_insert((holder, [0; 2])).1[usize::from(is_exclusive)] += 1;
+            let (_, counts) = locks.of_session.entry(key).or_insert((holder, [0; 2]));
+            locks.before_statement.entry(key).or_insert(*counts);
+            counts[usize::from(is_exclusive)] += 1;
         } else if !locks.of_transaction.contains(&(key, is_exclusive)) {
             locks.of_transaction.push((key, is_exclusive));
         }

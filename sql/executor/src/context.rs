@@ -13,6 +13,7 @@ use sql_types::{Datum, Error, Result};
 
 use crate::dml::{AfterEvents, Compound};
 use crate::explain::Meter;
+use crate::on_demand::OnDemand;
 use crate::scope::{Scope, SessionState};
 use crate::settings::Values;
 use crate::stored::Relations;
@@ -38,6 +39,8 @@ pub struct Context {
     pub(crate) is_cascading: AtomicBool,
     /// Set for `EXPLAIN ANALYZE`.
     pub(crate) meter: OnceLock<Meter>,
+    /// Alive while the statement runs on demand.
+    pub(crate) on_demand: Mutex<Weak<OnDemand>>,
     system_rows: Mutex<BTreeMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
     this: Weak<Self>,
@@ -56,6 +59,7 @@ impl Context {
             has_nested: AtomicBool::new(false),
             is_cascading: AtomicBool::new(false),
             meter: OnceLock::new(),
+            on_demand: Mutex::default(),
             system_rows: Mutex::default(),
             parameters,
             this: this.clone(),
@@ -314,4 +318,13 @@ pub(crate) fn restart() -> Error {
 
 pub(crate) fn is_restart(error: &Error) -> bool {
     error.message == RESTART_MESSAGE
+}
+
+/// Turns a request for a restart into a plain error, for a query of which some rows have been used already.
+pub(crate) fn without_restart(error: Error) -> Error {
+    if is_restart(&error) || sql_storage::is_stale_catalog(&error) {
+        error!(SERIALIZATION_FAILURE, "could not serialize access due to a concurrent change while rows were being fetched")
+    } else {
+        error
+    }
 }

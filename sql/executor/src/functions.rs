@@ -4,15 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::TryStreamExt;
 use sql_planner::schema::{Oid, Privilege, Sequence, Table};
-use sql_planner::{Query, Runtime, SubqueryCache};
+use sql_planner::{Query, RowVisitor, Runtime, Subquery, SubqueryCache};
 use sql_storage::SequenceOptions;
-use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type};
+use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type, Volatility};
 
 use crate::context::is_temporary_schema;
 use crate::plan::QueryPlan;
 use crate::settings::SERVER_VERSION;
-use crate::{Context, Row, lock};
+use crate::{Context, Row, Rows, lock};
+
+/// Whether a function has an effect that stays when its statement is undone.
+fn is_irreversible(name: &str) -> bool {
+    name.contains("_advisory_")
+        || matches!(name, "pg_cancel_backend" | "pg_terminate_backend" | "pg_stat_statements_reset" | "pg_index_advice_reset")
+}
 
 impl Env for Context {
     fn time_zone(&self) -> TimeZone {
@@ -36,10 +43,20 @@ impl Env for Context {
     }
 
     fn call_routine(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
-        crate::routines::call(self, function, args, None)
+        let fetcher = if function.volatility == Volatility::Volatile { self.fetcher() } else { None };
+        crate::routines::call(fetcher.as_deref().unwrap_or(self), function, args, None)
     }
 
     fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
+        let is_irreversible = is_irreversible(name);
+        let uses_transaction = is_irreversible || matches!(name, "set_config" | "txid_current");
+        if uses_transaction && let Some(fetcher) = self.fetcher() {
+            return Env::call(&*fetcher, name, args);
+        }
+        if is_irreversible {
+            // A restart would repeat the call, so the catalog that the statement was planned with is verified first.
+            self.wait(self.transaction().finish_statement())?;
+        }
         let session = self.session();
         Ok(match (name, args) {
             ("current_user", _) => self.user().into(),
@@ -131,6 +148,9 @@ impl Runtime for Context {
     }
 
     async fn call(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
+        if let Some(fetcher) = self.fetcher() {
+            return Runtime::call(&*fetcher, function, args).await;
+        }
         match (function.name, args) {
             ("nextval", [Datum::Int(oid)]) => {
                 let table = self.sequence(*oid, &[Privilege::Usage, Privilege::Update])?;
@@ -141,6 +161,8 @@ impl Runtime for Context {
                 Ok(Datum::Int(*value))
             }
             ("pg_sleep", [Datum::Float(seconds)]) => {
+                // A restart would sleep again.
+                self.transaction().finish_statement().await?;
                 tokio::time::sleep(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)).await;
                 Ok("".into())
             }
@@ -150,6 +172,21 @@ impl Runtime for Context {
 
     fn subqueries(&self) -> &SubqueryCache {
         &self.subqueries
+    }
+
+    async fn visit_rows(&self, subquery: &Arc<Subquery>, outer: &[Datum], visit: &mut RowVisitor<'_>) -> Result<()> {
+        let mut batches = match self.rows_on_demand(subquery, outer) {
+            Some(batches) => batches,
+            None => Rows::Ready(subquery.rows(outer, self).await?.to_vec()).into_stream(),
+        };
+        while let Some(batch) = batches.try_next().await? {
+            for row in &batch {
+                if visit(row)? {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use futures::TryStreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use sql_types::{Datum, Error, Result};
 
 use crate::{Context, CopyIn};
@@ -103,9 +103,27 @@ impl Rows {
         }
     }
 
+    pub(crate) fn preceded_by(first: Vec<Row>, rest: RowStream) -> Self {
+        Self::Stream(stream::iter([Ok(first)]).chain(rest).boxed())
+    }
+
+    pub(crate) fn into_stream(self) -> RowStream {
+        match self {
+            Self::Ready(rows) => stream::iter([Ok(rows)]).boxed(),
+            Self::Stream(stream) => stream,
+        }
+    }
+
     pub(crate) async fn collect(mut self, context: &Context) -> Result<Vec<Row>> {
+        self.take_at_least(usize::MAX, context).await
+    }
+
+    /// Takes whole batches until it has `count` rows. It returns fewer only at the end.
+    pub(crate) async fn take_at_least(&mut self, count: usize, context: &Context) -> Result<Vec<Row>> {
         let (mut rows, mut budget) = (Vec::new(), context.budget());
-        while let Some(batch) = self.next_batch().await? {
+        while rows.len() < count
+            && let Some(batch) = self.next_batch().await?
+        {
             batch.iter().try_for_each(|row| budget.charge(row))?;
             rows.extend(batch);
         }

@@ -32,6 +32,9 @@ impl Catalog {
 impl Context {
     /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next request.
     pub(crate) fn guard(&self, relation: Oid) {
+        if let Some(fetcher) = self.fetcher() {
+            return fetcher.guard(relation);
+        }
         let place = if self.session().database.store.is_distributed() { self.catalog().place_of(relation) } else { Place::HOME };
         self.transaction().guard_in(place, layout::catalog_key(record::TABLE, relation));
     }

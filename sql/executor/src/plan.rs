@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sql_planner::effects::{Program, RowCheck};
+use sql_planner::side_effects::SideEffects;
 use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
 use sql_syntax::ast::{self, Node};
-use sql_types::{Function, Result, Type};
+use sql_types::{Error, Function, Result, Type};
 
 use crate::access::AccessPath;
 use crate::dml::{Insert, Merge, Modify, copied_columns};
@@ -32,6 +33,8 @@ pub(crate) struct Plan {
     pub(crate) is_self_contained: bool,
     /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only computes its input.
     pub(crate) call: Option<(Function, Vec<usize>)>,
+    /// Those of all its parts.
+    effects: SideEffects,
     operation: Operation,
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
     ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
@@ -40,6 +43,15 @@ pub(crate) struct Plan {
     search_path: Arc<[String]>,
     /// Whose policies were applied, and whether they may be.
     security: (Arc<str>, bool),
+}
+
+/// How much of a query's result its consumer reads. A statement that changes rows always runs to its end.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Demand {
+    All,
+    First(usize),
+    /// The consumer decides after each row.
+    Gradual,
 }
 
 enum Operation {
@@ -58,6 +70,12 @@ impl Plan {
         };
         let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
         let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty) || *ty == Type::Numeric);
+        let statements = bound.modifying_ctes.iter().map(|cte| &cte.statement).chain([&bound.statement]);
+        let effects = statements
+            .map(BoundStatement::side_effects)
+            .chain(checks.iter().map(|checks| SideEffects::of_checks(checks)))
+            .chain(merge.iter().map(|merge| merge.side_effects()))
+            .collect();
         let mut checks = checks.into_iter();
         let ctes = bound
             .modifying_ctes
@@ -79,6 +97,7 @@ impl Plan {
             is_short: has_plain_input && call.is_none() && operation.is_short(),
             is_self_contained: ctes.is_empty()
                 && matches!(&operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_plain_lookup()),
+            effects,
             operation,
             ctes,
             call,
@@ -130,7 +149,7 @@ impl Plan {
 
     /// The input of `CALL`.
     pub(crate) async fn arguments(&self, context: &Context) -> Result<crate::Row> {
-        Ok(self.operation.run(context).await?.2.collect(context).await?.pop().unwrap_or_default())
+        Ok(self.rows(context, Demand::All).await?.collect(context).await?.pop().unwrap_or_default())
     }
 
     /// Whether its rows can be computed later, between other statements, with the same result.
@@ -138,29 +157,67 @@ impl Plan {
         self.ctes.is_empty() && self.call.is_none() && matches!(self.operation, Operation::Query { is_volatile: false, .. })
     }
 
+    /// Whether it is a query with side effects, which can wait until the rows that have them are read.
+    pub(crate) fn can_defer_effects(&self) -> bool {
+        self.effects.any() && self.ctes.is_empty() && self.call.is_none() && matches!(self.operation, Operation::Query { .. })
+    }
+
+    /// Whether it is known to return at most one row.
+    pub(crate) fn returns_single_row(&self) -> bool {
+        matches!(&self.operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.returns_single_row())
+    }
+
     pub(crate) async fn run(&self, context: &Context) -> Result<Outcome> {
-        let (command, count, rows) =
-            if self.ctes.is_empty() { self.operation.run(context).await? } else { Box::pin(self.run_compound(context)).await? };
+        self.run_for(context, Demand::All).await
+    }
+
+    pub(crate) async fn run_for(&self, context: &Context, demand: Demand) -> Result<Outcome> {
+        let (command, count, rows) = self.execute(context, demand).await?;
         Ok(match self.columns.clone() {
             Some(columns) => Outcome::Rows { columns, rows, command },
             None => Outcome::Done(Tag { command, rows: Some(count) }),
         })
     }
 
+    /// Runs a query. [`Self::outcome`] adds the description of its rows.
+    pub(crate) async fn rows(&self, context: &Context, demand: Demand) -> Result<Rows> {
+        self.execute(context, demand).await.map(|(.., rows)| rows)
+    }
+
+    pub(crate) fn outcome(&self, rows: Rows) -> Outcome {
+        Outcome::Rows { columns: self.columns.clone().unwrap_or_default(), rows, command: "SELECT" }
+    }
+
+    async fn execute(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
+        let may_stop = demand != Demand::All && matches!(self.operation, Operation::Query { .. });
+        let is_on_demand = self.effects.forbid_batches() || (self.effects.locks && may_stop);
+        let on_demand = is_on_demand.then(|| context.begin_on_demand());
+        let (command, count, rows) = if self.ctes.is_empty() {
+            self.operation.run(context, demand).await?
+        } else {
+            Box::pin(self.run_compound(context, demand)).await?
+        };
+        let rows = match (rows, on_demand) {
+            (Rows::Stream(batches), Some(on_demand)) => Rows::Stream(on_demand.attach_to(batches)),
+            (rows, _) => rows,
+        };
+        Ok((command, count, rows))
+    }
+
     /// As in PostgreSQL, the `WITH` queries that nothing reads run last, in reverse order.
-    async fn run_compound(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
+    async fn run_compound(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
         let compound = context.compound.get_or_init(Default::default);
         for (operation, result) in &self.ctes {
             if let Some(result) = result {
-                let (.., rows) = operation.run(context).await?;
+                let (.., rows) = operation.run(context, Demand::All).await?;
                 context.subqueries.provide(result, rows.collect(context).await?)?;
             }
         }
-        let (command, count, rows) = self.operation.run(context).await?;
+        let (command, count, rows) = self.operation.run(context, demand).await?;
         let rows = rows.collect(context).await?;
         for (operation, result) in self.ctes.iter().rev() {
             if result.is_none() {
-                operation.run(context).await?;
+                operation.run(context, Demand::All).await?;
             }
         }
         compound.finish(context).await?;
@@ -168,7 +225,9 @@ impl Plan {
     }
 
     pub(crate) async fn explain(&self, context: &Context, options: ExplainOptions) -> Result<Vec<String>> {
-        ensure!(self.ctes.is_empty(), FEATURE_NOT_SUPPORTED, "EXPLAIN of a data-modifying WITH query is not supported");
+        if !self.ctes.is_empty() {
+            return Err(Error::unsupported("EXPLAIN of a data-modifying WITH query"));
+        }
         context.transaction().finish_statement().await?;
         let started = Instant::now();
         let plan = self.operation.describe(context).await?;
@@ -203,13 +262,18 @@ impl Plan {
 
 impl Operation {
     fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>) -> Result<Self> {
+        // A call may observe the rows that the statement has written so far.
+        let is_row_wise = (statement.side_effects() | SideEffects::of_checks(&checks)).calls;
         Ok(match statement {
             BoundStatement::Query(query) => Self::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() },
-            BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert, checks)?)),
+            BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert, checks, is_row_wise)?)),
             BoundStatement::Update(update) => {
-                Self::Modify(Box::new(Modify::new(catalog, update.target, Some(update.assignments), update.returning, checks)?))
+                let assignments = Some(update.assignments);
+                Self::Modify(Box::new(Modify::new(catalog, update.target, assignments, update.returning, checks, is_row_wise)?))
             }
-            BoundStatement::Delete(delete) => Self::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning, checks)?)),
+            BoundStatement::Delete(delete) => {
+                Self::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning, checks, is_row_wise)?))
+            }
         })
     }
 
@@ -244,14 +308,19 @@ impl Operation {
     }
 
     /// Returns the command tag, the number of rows changed, and the result.
-    async fn run(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
+    async fn run(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
         let (command, (count, rows)) = match self {
             Self::Query { plan, is_volatile } => {
-                let rows = match plan.run(context).await? {
+                let rows = match (plan.run(context).await?, demand) {
+                    (mut rows, Demand::First(count)) => {
+                        let mut first = rows.take_at_least(count, context).await?;
+                        first.truncate(count);
+                        Rows::Ready(first)
+                    }
                     // Side effects must be complete, and a restart possible, before the client sees a row.
-                    rows @ Rows::Stream(_) if *is_volatile => Rows::Ready(rows.collect(context).await?),
-                    Rows::Stream(stream) => Rows::Stream(context.scope.interrupt.stream(stream)),
-                    ready => ready,
+                    (rows @ Rows::Stream(_), Demand::All) if *is_volatile => Rows::Ready(rows.collect(context).await?),
+                    (Rows::Stream(stream), _) => Rows::Stream(context.scope.interrupt.stream(stream)),
+                    (ready, _) => ready,
                 };
                 return Ok(("SELECT", 0, rows));
             }

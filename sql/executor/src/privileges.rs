@@ -1,6 +1,6 @@
-//! Privilege checks. Superusers and owners hold every privilege.
+//! Privilege checks. Superusers hold every privilege, and owners all that they have not revoked from themselves.
 
-use sql_planner::schema::{Grants, Privilege, Schema, Table};
+use sql_planner::schema::{Grants, Oid, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
 
@@ -19,14 +19,14 @@ impl Context {
         if is_system_schema(&table.schema) {
             privilege == Privilege::Select
         } else {
-            self.holds(user, &table.owner, &table.grants, privilege)
+            self.holds(user, table.oid, &table.owner, &table.grants, privilege)
         }
     }
 
-    /// Whether `user` has a privilege on an object with this owner and these grants.
+    /// Whether `user` has a privilege on the object with this OID, this owner and these grants.
     #[doc(hidden)]
-    pub fn holds(&self, user: &str, owner: &str, grants: &Grants, privilege: Privilege) -> bool {
-        self.inherits(user, owner)
+    pub fn holds(&self, user: &str, oid: Oid, owner: &str, grants: &Grants, privilege: Privilege) -> bool {
+        (self.inherits(user, owner) && !self.catalog().objects().revoked_from_owner(oid).contains(&privilege))
             || self.is_superuser_role(user)
             || grants.iter().any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
     }
@@ -34,7 +34,9 @@ impl Context {
     /// Whether `user` has a privilege on the database.
     #[doc(hidden)]
     pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
-        self.holds(user, &self.catalog().database().owner, self.catalog().objects().database_grants(), privilege)
+        let objects = self.catalog().objects();
+        let oid = objects.database().map_or(0, |object| object.oid);
+        self.holds(user, oid, &self.catalog().database().owner, objects.database_grants(), privilege)
     }
 
     pub(crate) fn require_database_privilege(&self, privilege: Privilege) -> Result<()> {
@@ -49,13 +51,20 @@ impl Context {
         if any_of.iter().any(|privilege| self.has_privilege(self.user(), table, *privilege)) { Ok(()) } else { Err(denied(table)) }
     }
 
+    /// A foreign key's action runs with the privileges of the owner of the table that it changes.
+    pub(crate) fn require_owner_privilege(&self, table: Oid, privilege: Privilege) -> Result<()> {
+        let catalog = self.catalog();
+        let mut tables = catalog.objects().ancestors(table).filter_map(|oid| catalog.table(oid));
+        tables.find(|table| !self.has_privilege(&table.owner, table, privilege)).map_or(Ok(()), |table| Err(denied(table)))
+    }
+
     pub(crate) fn require_schema(&self, name: &str, privilege: Privilege) -> Result<&Schema> {
         match self.catalog().schema(name) {
             Some(schema) if is_temporary_schema(name) => {
                 ensure!(self.temporary_schema() == Some(name), FEATURE_NOT_SUPPORTED, "cannot access temporary objects of other sessions");
                 Ok(schema)
             }
-            Some(schema) if self.holds(self.user(), &schema.owner, &schema.grants, privilege) => Ok(schema),
+            Some(schema) if self.holds(self.user(), schema.oid, &schema.owner, &schema.grants, privilege) => Ok(schema),
             None if !is_system_schema(name) => bail!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist"),
             _ => bail!(INSUFFICIENT_PRIVILEGE, "permission denied for schema {name}"),
         }

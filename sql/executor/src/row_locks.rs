@@ -66,12 +66,29 @@ impl Context {
 
     /// `None` for a row that is gone, skipped, or already changed by another part of the statement.
     async fn follow(&self, keys: &[Bytes], (mode, wait): Request) -> Result<Vec<Option<LockedRow>>> {
+        let rows = match self.fetcher() {
+            None => self.transaction().follow_rows(keys, mode, wait).await?,
+            Some(fetcher) => {
+                let nested = fetcher.transaction().nest_at(self.transaction());
+                let rows = Box::pin(fetcher.transaction().follow_rows(keys, mode, wait)).await?;
+                nested.finish();
+                rows
+            }
+        };
         // A row may have moved to another primary key, where only a new snapshot finds it.
-        let rows = self.transaction().follow_rows(keys, mode, wait).await?.ok_or_else(restart)?;
+        let rows = rows.ok_or_else(restart)?;
         if rows.iter().flatten().map(|row| row.value.len()).sum::<usize>() > SHORT_READ_BYTES {
             leave_io_thread().await;
         }
         Ok(rows.into_iter().map(|row| row.filter(|row| !self.has_written(&row.key))).collect())
+    }
+
+    /// Whether the transaction has changed a row since the query began. As in PostgreSQL, a locking clause leaves such a row out.
+    pub(crate) fn is_superseded(&self, key: &[u8]) -> bool {
+        match self.fetcher() {
+            Some(fetcher) => fetcher.transaction().own_write(key) != self.transaction().own_write(key),
+            None => self.is_on_demand() && self.transaction().is_pending(key),
+        }
     }
 
     /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an error on unchanged: if a row has changed,
@@ -86,6 +103,9 @@ impl Context {
     #[doc(hidden)]
     pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
         let keys = [storage_key(key)?];
+        if self.is_superseded(&keys[0]) {
+            return Ok(Fate::Absent);
+        }
         self.guard_holders(&lock.scan.table, &keys);
         Ok(match self.follow(&keys, request(lock.strength, lock.wait)).await?.pop().flatten() {
             Some(row) if row.changed => self.decode(&lock.scan.table, &row)?.map_or(Fate::Absent, Fate::Changed),

@@ -4,8 +4,8 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::Budget;
 use sql_planner::schema::TableKind;
+use sql_planner::{Budget, Expr};
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
 
@@ -46,6 +46,8 @@ pub(crate) struct Cursor {
     entries: VecDeque<(Bytes, Bytes)>,
     /// The keys of the rows found so far, if the path can find one twice.
     seen: Option<(HashSet<Bytes>, Budget)>,
+    /// Rows that have been read, and for which a filter with side effects has yet to be evaluated.
+    untested: VecDeque<Row>,
     /// The partitions that are left to read.
     partitions: VecDeque<Cursor>,
     report: ScanReport,
@@ -69,6 +71,7 @@ impl Cursor {
             open,
             entries,
             seen,
+            untested: VecDeque::new(),
             partitions,
             report,
         }
@@ -89,9 +92,16 @@ impl Cursor {
     }
 
     async fn next_own(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        if !self.untested.is_empty() {
+            return Box::pin(self.test_until_match(context)).await.map(Some);
+        }
         let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
+        if self.filter().is_some_and(Expr::is_row_wise) {
+            self.untested = rows.into();
+            return Box::pin(self.test_until_match(context)).await.map(Some);
+        }
         let rows_read = rows.len();
-        if let Some(filter) = if self.exact { &self.path.residual } else { &self.path.filter } {
+        if let Some(filter) = self.filter() {
             let needs_io = filter.needs_io();
             for row in std::mem::take(&mut rows) {
                 if if needs_io { context.passes(Some(filter), &row).await? } else { filter.is_true(&row, &context.eval())? } {
@@ -101,6 +111,24 @@ impl Cursor {
         }
         self.count(context, rows_read, rows.len());
         Ok(Some(rows))
+    }
+
+    /// What the keys leave to be tested.
+    fn filter(&self) -> Option<&Expr> {
+        if self.exact { self.path.residual.as_ref() } else { self.path.filter.as_ref() }
+    }
+
+    /// The first of the untested rows that passes the filter, if any does.
+    async fn test_until_match(&mut self, context: &Context) -> Result<Vec<Row>> {
+        while let Some(row) = self.untested.pop_front() {
+            let filter = self.filter();
+            let passes = context.passes(filter, &row).await?;
+            self.count(context, 1, passes.into());
+            if passes {
+                return Ok(vec![row]);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// For index advice. A caller of [`Self::next_unfiltered`] reports how many of its rows it needed.

@@ -1,7 +1,7 @@
 //! Where and when a statement runs, and the state that the statements of a session share.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use sql_planner::Memory;
 use sql_planner::schema::Oid;
@@ -41,6 +41,8 @@ pub(crate) struct SessionState {
     pub(crate) routines: RoutineCache,
     pub(crate) wasm_instances: wasm::Instances,
     pub(crate) temporary_schema: OnceLock<TemporarySchema>,
+    /// The statement that is reading from a [suspended](crate::suspended) query.
+    pub(crate) fetcher: Mutex<Weak<Context>>,
 }
 
 /// It is in the catalog only once a transaction that used it has committed.
@@ -102,6 +104,11 @@ impl Variables {
             transaction_id: None,
             writing,
         }
+    }
+
+    pub(crate) fn start_statement(&mut self) {
+        self.writing.clear();
+        self.locks.start_statement();
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -205,6 +212,7 @@ impl Scope {
             routines,
             wasm_instances,
             temporary_schema,
+            fetcher: Mutex::default(),
         });
         Self { session, transaction, catalog, interrupt, memory, transaction_time: now, statement_time: now, depth: (0, 0), bindings: None }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use sql_planner::locking::TableLock;
+use sql_planner::side_effects::SideEffects;
 use sql_planner::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
 use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
@@ -33,6 +34,7 @@ pub(crate) struct Select {
     query: SimpleSelect,
     path: Option<Arc<AccessPath>>,
     lock: Option<Request>,
+    effects: SideEffects,
     /// The only aggregate is `min` or `max`, and the path yields that value first.
     reads_extreme: bool,
     /// Set if it may read many rows before it returns any, and can be started again.
@@ -45,8 +47,9 @@ impl Select {
     pub(crate) fn new(catalog: &Catalog, query: SimpleSelect, whole: &Query) -> Result<Self> {
         let locks = whole.plan.nodes().find_map(|node| if let Node::Lock(locks) = node { TableLock::decode(locks).pop() } else { None });
         let lock = locks.map(|lock| row_locks::request(lock.strength, lock.wait));
+        let effects = whole.plan.side_effects();
         let Some(table) = &query.table else {
-            return Ok(Self { query, path: None, lock, reads_extreme: false, whole: None, lookup: None });
+            return Ok(Self { query, path: None, lock, effects, reads_extreme: false, whole: None, lookup: None });
         };
         let mut columns: BTreeSet<_> = if query.aggregates.is_empty() {
             query.output.iter().chain(query.order.iter().map(|key| &key.expr)).flat_map(Expr::columns).collect()
@@ -70,7 +73,7 @@ impl Select {
             && (query.filter.is_some() || query.distinct || query.output.iter().any(Expr::needs_io));
         let lookup = path.is_primary_key_lookup().then(|| Lookup::new(catalog, whole)).flatten();
         let whole = ((blocks || filters_all) && !whole.plan.is_volatile()).then(|| Box::new(whole.clone()));
-        Ok(Self { reads_extreme, path: Some(Arc::new(path)), lock, query, whole, lookup })
+        Ok(Self { reads_extreme, path: Some(Arc::new(path)), lock, effects, query, whole, lookup })
     }
 
     /// Whether the query returns columns of one row, found by its primary key.
@@ -81,6 +84,10 @@ impl Select {
     /// Whether the query returns columns of its table, and reads no other.
     pub(crate) fn returns_columns(&self) -> bool {
         self.query.filter.iter().all(|filter| !filter.needs_io()) && self.query.output.iter().all(|expr| expr.as_column().is_some())
+    }
+
+    pub(crate) fn returns_single_row(&self) -> bool {
+        !self.query.aggregates.is_empty() || self.path.as_ref().is_none_or(|path| path.is_primary_key_lookup())
     }
 
     pub(crate) fn as_expression(&self) -> Option<&Expr> {
@@ -165,8 +172,10 @@ impl Select {
             return Ok(Attempt::TooLarge(whole));
         }
         let count = |expr: &Option<Expr>, clause| expr.as_ref().map_or(Ok(None), |expr| row_count(expr, &context.eval(), clause));
+        let is_row_wise = self.effects.forbid_batches() || (self.effects.locks && context.is_on_demand());
         let mut execution = Execution {
             select: self.clone(),
+            is_row_wise,
             cursor: None,
             pending: VecDeque::new(),
             sorted: context.budget(),
@@ -188,7 +197,7 @@ impl Select {
             let rows = execution.next_batch(&context).await?;
             Ok((!rows.is_empty()).then_some((rows, (execution, context))))
         });
-        Ok(Attempt::Done(Rows::Stream(stream::iter([Ok(first)]).chain(rest).boxed())))
+        Ok(Attempt::Done(Rows::preceded_by(first, rest.boxed())))
     }
 
     fn is_too_large(&self, rows: usize) -> bool {
@@ -257,6 +266,8 @@ impl Select {
 
 struct Execution {
     select: Arc<Select>,
+    /// Whether no row may be locked or computed before the consumer asks for it.
+    is_row_wise: bool,
     cursor: Option<Cursor>,
     /// Input rows in their final order. The cursor supplies more.
     pending: VecDeque<Row>,
@@ -304,7 +315,8 @@ impl Execution {
     async fn next_batch(&mut self, context: &Context) -> Result<Vec<Row>> {
         let (select, query) = (&*self.select, &self.select.query);
         let (mut output, mut budget) = (Vec::new(), context.budget());
-        while self.remaining > 0 && output.len() < BATCH_ROWS {
+        let batch_rows = if self.is_row_wise { 1 } else { BATCH_ROWS };
+        while self.remaining > 0 && output.len() < batch_rows {
             if self.pending.is_empty() {
                 match next_rows(&mut self.cursor, context).await? {
                     Some(rows) => self.pending = rows.into(),
@@ -313,10 +325,13 @@ impl Execution {
                 continue;
             }
             // Rows beyond the limit must be neither locked nor evaluated.
-            let count = self.skip.saturating_add(self.remaining).min(self.pending.len()).min(BATCH_ROWS);
+            let count = self.skip.saturating_add(self.remaining).min(self.pending.len()).min(batch_rows);
             let mut rows: Vec<_> = self.pending.drain(..count).collect();
             context.count_rows(select, Stage::Blocking, rows.len());
             if let (true, Some(lock), Some(table)) = (self.must_lock, self.select.lock, &query.table) {
+                if self.is_row_wise && context.is_superseded(&layout::row_key(table, &rows[0])?) {
+                    continue;
+                }
                 rows = Box::pin(lock_and_recheck(context, table, query.filter.as_ref(), rows, lock)).await?;
             }
             context.count_rows(select, Stage::Lock, rows.len());
@@ -338,6 +353,9 @@ impl Execution {
                     output.push(row);
                 }
             }
+        }
+        if self.pending.is_empty() && self.cursor.is_none() {
+            self.remaining = 0;
         }
         for stage in [Stage::Blocking, Stage::Lock, Stage::Unique] {
             // They have run, even if no row reached them.

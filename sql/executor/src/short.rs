@@ -60,8 +60,3 @@ fn is_short(expr: &Expr) -> bool {
         _ => true,
     }
 }
-
-/// Whether an expression calls a routine that can write, and can see the rows that the statement has changed so far.
-pub(crate) fn calls_volatile_routine(expr: &Expr) -> bool {
-    expr.descendants().any(|node| matches!(&node.kind, ExprKind::Call(function) if function.routine().is_some() && function.volatility == sql_types::Volatility::Volatile))
-}

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use sql_types::{Datum, Env, Error, Field, Function, Result, cast, sqlstate};
 
 use crate::expr::performs_io;
-use crate::{Comparison, Expr, ExprKind, Query, SubqueryCache};
+use crate::{Comparison, Expr, ExprKind, Query, Subquery, SubqueryCache};
 
 /// The most memory that the operands of one array, row or function may take together.
 const MAX_OPERAND_BYTES: usize = 256 << 20;
@@ -23,6 +24,10 @@ pub struct Context<'a> {
     pub parameters: &'a [Datum],
 }
 
+/// Takes a row, and returns whether it wants no more.
+#[doc(hidden)]
+pub type RowVisitor<'a> = dyn FnMut(&[Datum]) -> Result<bool> + Send + 'a;
+
 /// Performs I/O for the expressions of one statement execution.
 #[async_trait]
 pub trait Runtime: Send + Sync {
@@ -34,6 +39,17 @@ pub trait Runtime: Send + Sync {
 
     /// The subquery results of this execution.
     fn subqueries(&self) -> &SubqueryCache;
+
+    /// Visits the rows of a subquery with side effects. An implementation should not compute a row that `visit` does not want.
+    #[doc(hidden)]
+    async fn visit_rows(&self, subquery: &Arc<Subquery>, outer: &[Datum], visit: &mut RowVisitor<'_>) -> Result<()> {
+        for row in self.query(&subquery.query.instantiate(&subquery.outer, outer)).await? {
+            if visit(&row)? {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Evaluates the argument of the `LIMIT` or `OFFSET` clause. NULL gives `None`.

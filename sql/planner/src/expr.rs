@@ -8,6 +8,7 @@ use sql_types::{Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast
 use sqlparser::tokenizer::Location;
 
 use crate::plan::Query;
+use crate::side_effects::SideEffects;
 
 /// Identifies a column within one statement. The evaluator uses it as a position in the row.
 pub type ColumnId = usize;
@@ -83,6 +84,7 @@ pub struct Subquery {
     /// The columns that it reads from enclosing queries.
     pub outer: Vec<ColumnId>,
     volatile: bool,
+    side_effects: SideEffects,
 }
 
 /// How the rows of a subquery become a value.
@@ -112,7 +114,23 @@ impl Subquery {
     /// Returns the subquery and references to its outer columns.
     pub fn new(kind: SubqueryKind, query: Query) -> (Arc<Self>, Vec<Expr>) {
         let (outer, references) = query.plan.outer_columns().into_iter().map(|(id, ty)| (id, Expr::column(id, ty))).unzip();
-        (Arc::new(Self { kind, volatile: query.plan.is_volatile(), query, outer }), references)
+        let volatile = query.plan.is_volatile();
+        let side_effects = if volatile { query.plan.side_effects() } else { SideEffects::default() };
+        (Arc::new(Self { kind, query, outer, volatile, side_effects }), references)
+    }
+
+    #[doc(hidden)]
+    pub fn side_effects(&self) -> SideEffects {
+        self.side_effects
+    }
+
+    /// Whether its rows are compared one after another. PostgreSQL reads an uncorrelated `IN` list in full.
+    pub(crate) fn stops_at_first_match(&self) -> bool {
+        match self.kind {
+            SubqueryKind::Any(_) => true,
+            SubqueryKind::In => !self.outer.is_empty(),
+            _ => false,
+        }
     }
 
     /// Whether running it has side effects or unrepeatable results.

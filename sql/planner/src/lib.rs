@@ -6,6 +6,8 @@
 #[doc(hidden)]
 pub mod binder;
 #[doc(hidden)]
+pub mod ctid;
+#[doc(hidden)]
 pub mod definition;
 #[doc(hidden)]
 pub mod effects;
@@ -19,11 +21,15 @@ pub mod objects;
 mod plan;
 mod released;
 pub mod schema;
+#[doc(hidden)]
+pub mod side_effects;
 mod simple;
 mod statement;
 mod subquery;
 
 pub use binder::Catalog;
+#[doc(hidden)]
+pub use eval::RowVisitor;
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
 pub use plan::*;

@@ -28,8 +28,11 @@ pub struct Object {
     pub owner: String,
     /// `Usage` stands for `EXECUTE` on a routine.
     pub grants: Grants,
+    /// The privileges that the owner has given up. The options of a relation or schema hold those of its owner.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked_from_owner: BTreeSet<Privilege>,
     pub comment: Option<String>,
-    /// The relation with which it is dropped.
+    /// The relation with which it is dropped. Options can belong to a schema instead.
     pub relation: Option<Oid>,
     pub definition: Definition,
 }

@@ -101,6 +101,9 @@ impl Subquery {
 
     pub(crate) async fn eval(self: &Arc<Self>, args: &[Datum], context: &Context<'_>, runtime: &dyn Runtime) -> Result<Datum> {
         let (operands, outer) = args.split_at(args.len() - self.outer.len());
+        if self.side_effects().any() && self.stops_at_first_match() {
+            return self.find_match(operands, outer, context, runtime).await;
+        }
         let rows = self.rows(outer, runtime).await?;
         match &self.kind {
             SubqueryKind::Scalar if rows.len() > 1 => {
@@ -114,6 +117,30 @@ impl Subquery {
             SubqueryKind::Any(test) => any(rows.iter().map(|row| test.eval(&[operands, row].concat(), context))),
             SubqueryKind::Rows => Err(Error::internal("a relation was evaluated as a value")),
         }
+    }
+
+    /// Evaluates `IN` or `ANY` without the side effects of the rows after the first match.
+    async fn find_match(
+        self: &Arc<Self>,
+        operands: &[Datum],
+        outer: &[Datum],
+        context: &Context<'_>,
+        runtime: &dyn Runtime,
+    ) -> Result<Datum> {
+        let mut outcome = Datum::Bool(false);
+        let mut visit = |row: &[Datum]| {
+            let result = match &self.kind {
+                SubqueryKind::Any(test) => test.eval(&[operands, row].concat(), context)?,
+                _ => membership(operands, &[row.to_vec()]),
+            };
+            let is_match = result.as_bool();
+            if is_match != Some(false) {
+                outcome = result;
+            }
+            Ok(is_match == Some(true))
+        };
+        runtime.visit_rows(self, outer, &mut visit).await?;
+        Ok(outcome)
     }
 }
 

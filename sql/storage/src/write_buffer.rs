@@ -115,7 +115,10 @@ impl WriteBuffer {
     }
 
     pub(crate) fn copy_published(&self) -> WriteBuffer {
-        WriteBuffer { published: self.published.clone(), loads: self.loads.clone(), ..WriteBuffer::default() }
+        let mut published = self.published.clone();
+        // A nested statement also sees what the statements around it have written.
+        published.extend(self.enclosing.iter().flatten().map(|(key, value)| (key.clone(), value.clone())));
+        WriteBuffer { published, loads: self.loads.clone(), ..WriteBuffer::default() }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<()> {

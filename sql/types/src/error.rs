@@ -10,8 +10,14 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// An error with a SQLSTATE. It is boxed to keep `Result` small.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .0.message)]
-pub struct Error(Box<ErrorFields>);
+#[error("{}", .0.fields.message)]
+pub struct Error(Box<Details>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Details {
+    fields: ErrorFields,
+    is_missing_feature: bool,
+}
 
 /// The fields of an `ErrorResponse` message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,12 +57,21 @@ macro_rules! setters {
 impl Error {
     /// Creates an error with a code from [`sqlstate`].
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self(Box::new(ErrorFields { code, message: message.into(), ..ErrorFields::default() }))
+        let fields = ErrorFields { code, message: message.into(), ..ErrorFields::default() };
+        Self(Box::new(Details { fields, is_missing_feature: false }))
     }
 
     /// Reports a PostgreSQL feature that this server lacks.
     pub fn unsupported(feature: impl Display) -> Self {
-        Self::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported"))
+        let mut error = Self::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported"));
+        error.0.is_missing_feature = true;
+        error
+    }
+
+    /// Whether it comes from [`Self::unsupported`]. PostgreSQL's own refusals, and errors that users raise, can have the same code.
+    #[doc(hidden)]
+    pub fn is_missing_feature(&self) -> bool {
+        self.0.is_missing_feature
     }
 
     /// Reports a bug in the server.
@@ -87,13 +102,13 @@ impl Deref for Error {
     type Target = ErrorFields;
 
     fn deref(&self) -> &ErrorFields {
-        &self.0
+        &self.0.fields
     }
 }
 
 impl DerefMut for Error {
     fn deref_mut(&mut self) -> &mut ErrorFields {
-        &mut self.0
+        &mut self.0.fields
     }
 }
 

@@ -132,6 +132,11 @@ pub(crate) fn limit_size(batches: Batches) -> Batches {
     batches.map_ok(|batch| futures::stream::iter(batch.split(usize::MAX, MAX_BYTES).map(Ok))).try_flatten().boxed()
 }
 
+/// Makes each row a batch. An operator that reads these evaluates nothing for a row until its consumer has dealt with the one before.
+pub(crate) fn row_by_row(batches: Batches) -> Batches {
+    batches.map_ok(|batch| futures::stream::iter(batch.split(1, usize::MAX).map(Ok))).try_flatten().boxed()
+}
+
 pub(crate) fn content_size(array: &ArrayRef) -> usize {
     match array.data_type() {
         DataType::BinaryView if array.as_binary_view().data_buffers().is_empty() => 16 * array.len(),

@@ -1,6 +1,7 @@
 //! The catalogs that refer to objects of every kind: dependencies and comments. `pg_dump` orders its output by the dependencies.
 
 use sql_executor::{Context, Row, object_references};
+use sql_planner::binder::grouped_tables;
 use sql_planner::definition;
 use sql_planner::objects::{Definition, Object};
 use sql_planner::schema::{ConstraintKind, IndexValue, Oid, Table};
@@ -86,6 +87,17 @@ impl Dependencies<'_> {
         }
     }
 
+    /// Makes a dump define a view only after the primary keys that its `GROUP BY` relies on.
+    fn needs_primary_keys(&mut self, view: Oid) {
+        let context = self.context;
+        let Some(view) = context.catalog().table(view) else { return };
+        for table in grouped_tables(view, context).into_iter().filter_map(|oid| context.catalog().table(oid)) {
+            for key in table.constraints.iter().filter(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_))) {
+                self.add((PG_REWRITE, view.oid, 0), (PG_CONSTRAINT, key.oid, 0), "n");
+            }
+        }
+    }
+
     fn in_schema(&mut self, from: Address, schema: &str) {
         if let Some(oid) = schema_oid(self.context, schema) {
             self.add(from, (PG_NAMESPACE, oid, 0), "n");
@@ -146,6 +158,7 @@ impl Dependencies<'_> {
         if let Some(view) = table.view() {
             self.add((PG_REWRITE, table.oid, 0), own, "i");
             self.needs_all_in((PG_REWRITE, table.oid, 0), &view.query);
+            self.needs_primary_keys(table.oid);
         }
         for index in table.indexes.iter().filter(|index| table.constraints.iter().all(|key| key.index() != Some(index.oid))) {
             self.add((PG_CLASS, index.oid, 0), own, "a");

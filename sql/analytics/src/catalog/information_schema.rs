@@ -7,7 +7,7 @@ use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Privileg
 use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
-use super::privileges::{PUBLIC, TABLE_PRIVILEGES};
+use super::privileges::{AccessList, PUBLIC, TABLE_PRIVILEGES};
 use super::relations::{is_identity_sequence, is_temporary};
 use super::{Declaration, PG_CATALOG, Selection, Source, definitions, names, ordinal, relation, triggers};
 
@@ -203,7 +203,8 @@ fn data_type(ty: Type) -> String {
 }
 
 fn routine(context: &Context, object: &Object) -> Option<Row> {
-    let routine = object.routine().filter(|_| context.holds(context.user(), &object.owner, &object.grants, Privilege::Usage))?;
+    let routine =
+        object.routine().filter(|_| context.holds(context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage))?;
     let kind = match routine.kind {
         RoutineKind::Function => Some("FUNCTION"),
         RoutineKind::Procedure => Some("PROCEDURE"),
@@ -246,15 +247,11 @@ fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
     let is_own = |role: &str| context.is_superuser() || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC));
     let mut rows = Vec::new();
     for table in tables_and_views(selection).filter(|table| !matches!(table.kind, TableKind::System)) {
-        let granted = table
-            .grants
-            .iter()
-            .filter(|(role, _)| **role != table.owner)
-            .flat_map(|(role, held)| held.iter().map(move |privilege| (role, privilege)));
-        let all = TABLE_PRIVILEGES.iter().map(|privilege| (&table.owner, privilege)).chain(granted);
+        let holders = AccessList::new(context, table.oid, &table.owner, &table.grants).holders(TABLE_PRIVILEGES);
+        let all = holders.iter().flat_map(|(role, held)| held.iter().map(move |privilege| (*role, privilege)));
         for (role, privilege) in all.filter(|(role, _)| is_own(role) || is_own(&table.owner)) {
             let rest =
-                row![format!("{privilege:?}").to_uppercase(), yes_or_no(*role == table.owner), yes_or_no(*privilege == Privilege::Select)];
+                row![format!("{privilege:?}").to_uppercase(), yes_or_no(role == table.owner), yes_or_no(*privilege == Privilege::Select)];
             rows.push([row![&*table.owner, if role == PUBLIC { "PUBLIC" } else { role }], named(context, table, rest)].concat());
         }
     }

@@ -1,5 +1,7 @@
 //! Access lists, and the functions that ask whether a role has a privilege.
 
+use std::collections::BTreeSet;
+
 use sql_executor::{Context, Row};
 use sql_planner::objects::{CONNECT, Definition, Object, TEMPORARY};
 use sql_planner::schema::Privilege::{self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
@@ -23,7 +25,7 @@ fn item(grantee: &str, letters: &str, owner: &str) -> String {
     format!("{}={letters}/{}", quote(if grantee == PUBLIC { "" } else { grantee }), quote(owner))
 }
 
-fn letters<'a>(privileges: impl IntoIterator<Item = &'a Privilege>) -> String {
+fn letters(privileges: &[Privilege]) -> String {
     let letter = |privilege: &Privilege| match privilege {
         Insert => 'a',
         Select => 'r',
@@ -35,43 +37,77 @@ fn letters<'a>(privileges: impl IntoIterator<Item = &'a Privilege>) -> String {
         Usage => 'U',
         Create => 'C',
     };
-    privileges.into_iter().map(letter).collect()
+    privileges.iter().map(letter).collect()
 }
 
-fn granted<'a>(owner: &'a str, grants: &'a Grants, spell: impl Fn(String) -> String + 'a) -> impl Iterator<Item = String> + 'a {
-    let others = grants.iter().filter(move |(role, privileges)| *role != owner && !privileges.is_empty());
-    others.map(move |(role, privileges)| item(role, &spell(letters(privileges)), owner))
+/// The privileges on one object.
+pub(super) struct AccessList<'a> {
+    owner: &'a str,
+    grants: &'a Grants,
+    revoked_from_owner: &'a BTreeSet<Privilege>,
 }
 
-/// Starts with the owner's item. An object without grants has no list.
-pub(super) fn access_list(owner: &str, grants: &Grants, all: &[Privilege]) -> Option<Datum> {
-    (!grants.is_empty()).then(|| array([item(owner, &letters(all), owner)].into_iter().chain(granted(owner, grants, |letters| letters))))
+impl<'a> AccessList<'a> {
+    /// That of a relation or schema.
+    pub(super) fn new(context: &'a Context, oid: Oid, owner: &'a str, grants: &'a Grants) -> Self {
+        Self { owner, grants, revoked_from_owner: context.catalog().objects().revoked_from_owner(oid) }
+    }
+
+    fn of_object(object: &'a Object) -> Self {
+        Self { owner: &object.owner, grants: &object.grants, revoked_from_owner: &object.revoked_from_owner }
+    }
+
+    /// Each role that has any privileges, with those. The owner comes first, and starts with `all`.
+    pub(super) fn holders(&self, all: &[Privilege]) -> Vec<(&'a str, Vec<Privilege>)> {
+        let is_granted = |privilege| self.grants.get(self.owner).is_some_and(|granted| granted.contains(privilege));
+        let own = all.iter().filter(|privilege| !self.revoked_from_owner.contains(privilege) || is_granted(*privilege));
+        let mut holders = vec![(self.owner, own.copied().collect::<Vec<_>>())];
+        let others = self.grants.iter().filter(|(role, _)| *role != self.owner);
+        holders.extend(others.map(|(role, granted)| (role.as_str(), granted.iter().copied().collect())));
+        holders.retain(|(_, held)| !held.is_empty());
+        holders
+    }
+
+    fn items(&self, all: &[Privilege], spell: impl Fn(&[Privilege]) -> String) -> Datum {
+        array(self.holders(all).into_iter().map(|(role, held)| item(role, &spell(&held), self.owner)))
+    }
+
+    /// A relation or schema with the initial privileges has no list.
+    pub(super) fn to_value(&self, all: &[Privilege]) -> Option<Datum> {
+        let is_initial = self.grants.is_empty() && self.revoked_from_owner.is_empty();
+        (!is_initial).then(|| self.items(all, letters))
+    }
+}
+
+fn execute_letter(_: &[Privilege]) -> String {
+    "X".to_owned()
 }
 
 /// By default everyone may execute a routine, and it has no list.
-pub(super) fn routine_access_list(Object { owner, grants, .. }: &Object) -> Option<Datum> {
-    (!grants.keys().eq([PUBLIC])).then(|| array([item(owner, "X", owner)].into_iter().chain(granted(owner, grants, |_| "X".to_owned()))))
+pub(super) fn routine_access_list(routine: &Object) -> Option<Datum> {
+    let is_initial = routine.grants.keys().eq([PUBLIC]) && routine.revoked_from_owner.is_empty();
+    (!is_initial).then(|| AccessList::of_object(routine).items(&[Usage], execute_letter))
 }
 
-pub(super) fn database_access_list(owner: &str, grants: &Grants) -> Datum {
-    let spell = |letters: String| {
-        [('C', 'C'), ('t', 'T'), ('U', 'c')].iter().filter(|(stored, _)| letters.contains(*stored)).map(|(_, shown)| shown).collect()
-    };
-    array([item(owner, "CTc", owner)].into_iter().chain(granted(owner, grants, spell)))
+pub(super) fn database_access_list(owner: &str, database: &Object) -> Datum {
+    const LETTERS: [(Privilege, char); 3] = [(Create, 'C'), (TEMPORARY, 'T'), (CONNECT, 'c')];
+    let spell = |held: &[Privilege]| LETTERS.iter().filter(|(privilege, _)| held.contains(privilege)).map(|(_, letter)| letter).collect();
+    AccessList { owner, ..AccessList::of_object(database) }.items(&LETTERS.map(|(privilege, _)| privilege), spell)
 }
 
-/// A row of `pg_default_acl`. The list for one schema is an addition, so it lacks the owner.
-pub(super) fn default_grants(Object { oid, owner, grants, definition, .. }: &Object) -> Option<Row> {
-    let &Definition::DefaultGrants(kind, schema) = definition else { return None };
-    let own = match kind {
-        'r' => "arwdDxt",
-        'S' => "rwU",
-        'n' => "UC",
-        _ => "X",
+/// A row of `pg_default_acl`.
+pub(super) fn default_grants(object: &Object) -> Option<Row> {
+    let Definition::DefaultGrants(kind, schema) = object.definition else { return None };
+    let all: &[Privilege] = match kind {
+        // The list for one schema is an addition, so it lacks the owner.
+        _ if schema.is_some() => &[],
+        'r' => TABLE_PRIVILEGES,
+        'S' => SEQUENCE_PRIVILEGES,
+        'n' => &[Usage, Create],
+        _ => &[Usage],
     };
-    let others = granted(owner, grants, move |letters| if kind == 'f' { own.to_owned() } else { letters });
-    let list = array(schema.is_none().then(|| item(owner, own, owner)).into_iter().chain(others));
-    Some(row![*oid, names::user_oid(owner), schema.unwrap_or(0), kind.to_string(), list])
+    let list = AccessList::of_object(object).items(all, if kind == 'f' { execute_letter } else { letters });
+    Some(row![object.oid, names::user_oid(&object.owner), schema.unwrap_or(0), kind.to_string(), list])
 }
 
 /// The rows of `aclexplode`, each as an array.
@@ -179,14 +215,14 @@ fn held(context: &Context, function: &str, role: &str, target: &Datum, column: O
             let oid = oid(names::require_schema)?;
             names::schema_name(context, oid).map(|name| match context.catalog().schema(name) {
                 Some(schema) => {
-                    let holds = |privilege| context.holds(role, &schema.owner, &schema.grants, privilege);
+                    let holds = |privilege| context.holds(role, schema.oid, &schema.owner, &schema.grants, privilege);
                     list(&schema.owner, &[("usage", holds(Usage)), ("create", holds(Create))])
                 }
                 None => list(names::BOOTSTRAP_USER, &[("usage", true), ("create", false)]),
             })
         }
         "has_function_privilege" => Some(match object(context, oid(|context, name| names::parse_routine(context, name, true))?) {
-            Some(routine) => list(&routine.owner, &[("execute", context.holds(role, &routine.owner, &routine.grants, Usage))]),
+            Some(routine) => list(&routine.owner, &[("execute", context.holds(role, routine.oid, &routine.owner, &routine.grants, Usage))]),
             None => list(names::BOOTSTRAP_USER, &[("execute", true)]),
         }),
         "has_type_privilege" => Some(list(object(context, oid(names::parse_type)?).map_or("", |ty| &ty.owner), &[("usage", true)])),

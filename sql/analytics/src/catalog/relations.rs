@@ -9,7 +9,7 @@ use sql_types::Type;
 
 use super::builtin::{self, HEAP};
 use super::names::{schema_oid, user_oid};
-use super::privileges::{SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES, access_list};
+use super::privileges::{AccessList, SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES};
 use super::{Declaration, Selection, Source, array, definitions, optional_array, ordinal, partitions, types};
 
 pub(super) const PG_CLASS: Oid = 1259;
@@ -133,7 +133,11 @@ fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }
         !matches!(&table.kind, TableKind::MaterializedView(view) if !view.populated),
         if matches!(kind, "r" | "p" | "m") { "d" } else { "n" },
         is_partition,
-        access_list(&table.owner, &table.grants, if kind == "S" { SEQUENCE_PRIVILEGES } else { TABLE_PRIVILEGES }),
+        AccessList::new(context, table.oid, &table.owner, &table.grants).to_value(if kind == "S" {
+            SEQUENCE_PRIVILEGES
+        } else {
+            TABLE_PRIVILEGES
+        }),
         optional_array(options.view.clone().into_iter().chain(parameters).map(|(name, value)| format!("{name}={value}"))),
         partitions::bound(context, table),
         table.statistics.as_ref().map_or(0, |statistics| statistics.bytes.div_ceil(PAGE_BYTES) as i64),

@@ -7,7 +7,7 @@ use sql_planner::schema::Privilege::{Create, Usage};
 use sql_types::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
-use super::privileges::{access_list, database_access_list};
+use super::privileges::{AccessList, database_access_list};
 use super::{Declaration, PG_CATALOG, Selection, Source};
 
 pub(super) const PG_DATABASE: Oid = 1262;
@@ -95,7 +95,7 @@ async fn databases(context: &Context) -> Result<Vec<Row>> {
     let own = context.catalog().objects().database();
     let rows = context.databases().await?.into_iter().map(|database| {
         let own = own.filter(|_| database.oid == context.catalog().database().oid);
-        row![database.oid, database.name, user_oid(&database.owner), own.map(|own| database_access_list(&database.owner, &own.grants))]
+        row![database.oid, database.name, user_oid(&database.owner), own.map(|own| database_access_list(&database.owner, own))]
     });
     Ok(rows.collect())
 }
@@ -133,7 +133,8 @@ async fn users(context: &Context) -> Result<Vec<Row>> {
 fn namespaces(selection: &Selection) -> Vec<Row> {
     let mut rows = SYSTEM_SCHEMAS.map(|(oid, name)| row![oid, name, user_oid(BOOTSTRAP_USER), Datum::Null]).to_vec();
     for schema in selection.schemas() {
-        rows.push(row![schema.oid, &*schema.name, user_oid(&schema.owner), access_list(&schema.owner, &schema.grants, &[Usage, Create])]);
+        let privileges = AccessList::new(selection.context, schema.oid, &schema.owner, &schema.grants);
+        rows.push(row![schema.oid, &*schema.name, user_oid(&schema.owner), privileges.to_value(&[Usage, Create])]);
     }
     rows
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use sql_executor::Context;
-use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Node, Plan, SetKind};
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Node, Plan, SetKind, ctid};
 use sql_types::{NO_TYPMOD, Type};
 
 pub(crate) use self::pushdown::can_inline;
@@ -113,8 +113,13 @@ pub(crate) fn split_keys<'a>(conditions: impl IntoIterator<Item = &'a Expr>, rig
         let is_equality = test.kind == ExprKind::Compare(Comparison::Eq) && !test.is_volatile();
         match &test.args[..] {
             [left, right] | [right, left] if is_equality && is_left(left) && is_right(right) => {
-                keys[0].push(left.clone());
-                keys[1].push(right.clone());
+                // A `ctid` digests its whole row, so it is computed only for the rows whose storage keys match.
+                let cheaper =
+                    ctid::storage_keys(left, right).or_else(|| ctid::storage_keys(right, left).map(|[right, left]| [left, right]));
+                rest.extend(cheaper.is_some().then(|| test.clone()));
+                let [left, right] = cheaper.unwrap_or_else(|| [left.clone(), right.clone()]);
+                keys[0].push(left);
+                keys[1].push(right);
             }
             _ => rest.push(test.clone()),
         }

@@ -40,7 +40,8 @@ pub(super) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
             let grouped = keys.iter().map(|(id, key)| (*id, key.ty)).collect();
             inlined(conditions.extract_if(.., |test| reads_only(test, &grouped) && can_inline(test, keys)).collect(), keys)
         }
-        Node::Sort(_) => std::mem::take(&mut conditions),
+        // As in PostgreSQL, a row that an enclosing query rejects is not locked.
+        Node::Sort(_) | Node::Lock(_) => std::mem::take(&mut conditions),
         Node::Expand(..) => take_within(&mut conditions, &plan.inputs[0].columns()),
         Node::Distinct(keys, _) => take_within(&mut conditions, &plain_columns(keys)),
         Node::Window(_, window) => take_within(&mut conditions, &plain_columns(&window.partition)),

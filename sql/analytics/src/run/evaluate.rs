@@ -64,6 +64,9 @@ impl Execution {
         if let Some(positions) = exprs.iter().map(Expr::as_column).collect() {
             return project(input, positions);
         }
+        if exprs.iter().any(Expr::is_row_wise) {
+            input = batch::row_by_row(input);
+        }
         produce(|sink| async move {
             while let Some(batch) = input.try_next().await? {
                 let arrays: Vec<_> = exprs.iter().map(|expr| execution.kernel(expr, &batch)).collect();
@@ -169,6 +172,9 @@ impl Frame {
             let (execution, mut conditions, kept) = (self.execution.clone(), conditions.clone(), kept.clone());
             if conditions.is_empty() {
                 return project(input, kept);
+            }
+            if conditions.iter().any(Expr::is_row_wise) {
+                input = batch::row_by_row(input);
             }
             produce(|sink| async move {
                 while let Some(batch) = input.try_next().await? {

@@ -155,10 +155,11 @@ impl Spec {
             (false, None) => Pairs::OnePerTableRow,
         };
         let (mut search, mut matched) = (held.table.search(self.keys_of(PROBE, batch), batch.rows)?, vec![false; batch.rows]);
+        let pairs_max = if residual.iter().any(Expr::is_row_wise) { 1 } else { PAIRS_MAX };
         while search.row < batch.rows {
             self.execution.pause().await?;
             let first = search.row;
-            let (own, others) = search.next_pairs(wanted, PAIRS_MAX);
+            let (own, others) = search.next_pairs(wanted, pairs_max);
             let (mut own, mut others) = (UInt32Array::from(own), UInt32Array::from(others));
             if !residual.is_empty() {
                 let passing =

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use arrow::array::UInt32Array;
-use futures::TryStreamExt;
-use sql_executor::{Context, Fate, Row};
+use futures::{StreamExt, TryStreamExt, stream};
+use sql_executor::{Context, Fate, Row, RowStream};
 use sql_planner::locking::{Recheck, TableLock};
 use sql_planner::{ColumnId, Expr, JoinKind, OutputColumn, Plan, Query, SetKind, Subquery, SubqueryKind};
-use sql_types::{Datum, Error, Function, Rows, row_size};
+use sql_types::{Datum, Error, Function, Rows, Volatility, row_size};
 
 use super::evaluate::RowReader;
 use super::{Frame, columns_of, positional, positions, project, references};
@@ -72,6 +72,34 @@ impl RowLocker {
 }
 
 impl Action {
+    /// Whether acting on a row has side effects.
+    fn is_row_wise(&self) -> bool {
+        match self {
+            Self::Repeat(..) => false,
+            Self::Expand(functions, _) => functions.iter().flatten().any(|function| function.volatility == Volatility::Volatile),
+            Self::Lateral(subquery, _) => subquery.side_effects().any(),
+            Self::Lock(_) => true,
+        }
+    }
+
+    /// Like [`Self::act`], for a lateral subquery whose rows must not be computed before they are read.
+    fn act_on_demand(&self, values: &[Datum], context: &Context) -> Option<RowStream> {
+        let Self::Lateral(subquery, kind @ (JoinKind::Inner | JoinKind::Left)) = self else { return None };
+        let batches = context.rows_on_demand(subquery, values)?;
+        let padding = (*kind == JoinKind::Left).then(|| vec![Datum::Null; subquery.query.columns.len()]);
+        let padded = stream::try_unfold((Some(batches), padding), |(batches, padding)| async move {
+            let Some(mut batches) = batches else { return Ok(None) };
+            Ok(match batches.try_next().await? {
+                Some(rows) => {
+                    let padding = padding.filter(|_| rows.is_empty());
+                    Some((rows, (Some(batches), padding)))
+                }
+                None => padding.map(|row| (vec![row], (None, None))),
+            })
+        });
+        Some(padded.boxed())
+    }
+
     async fn act(&self, mut values: Row, context: &Context) -> Result<Rows> {
         let repeat = |row: Row, count: usize| Ok(Box::new(std::iter::repeat_n(Ok(row), count)) as Rows);
         match self {
@@ -146,9 +174,12 @@ impl Frame {
         let layout = columns_of(references(&kept).iter().chain(exprs));
         let places = positions(outputs, &[&kept[..], &added].concat())?;
         let (mut input, kept, exprs) = (self.start(input, &layout)?.remove(0), positions(&kept, &layout)?, positional(exprs, &layout));
-        let (execution, is_locking) = (self.execution.clone(), matches!(action, Action::Lock(_)));
+        let execution = self.execution.clone();
+        if action.is_row_wise() || exprs.iter().any(Expr::is_row_wise) {
+            input = batch::row_by_row(input);
+        }
         // Small batches at first, because a `LIMIT` may need few rows and each may take a query.
-        let mut max_rows = if matches!(action, Action::Lock(_) | Action::Lateral(..)) { 1 } else { batch::MAX_ROWS };
+        let mut max_rows = if matches!(action, Action::Lateral(..)) { 1 } else { batch::MAX_ROWS };
         let output = produce(|sink| async move {
             let (mut reader, mut pending, needs_io) = (RowReader::new(&exprs), Pending::default(), exprs.iter().any(Expr::needs_io));
             while let Some(batch) = input.try_next().await? {
@@ -159,13 +190,20 @@ impl Frame {
                         values.push(execution.value(expr, needs_io, row).await?);
                         execution.count(&values[values.len() - 1], &mut bytes)?;
                     }
+                    if let Some(mut batches) = action.act_on_demand(&values, &execution.context) {
+                        while let Some(rows) = batches.try_next().await? {
+                            let mut piece = Pending { sources: vec![source as u32; rows.len()], rows, bytes: 0 };
+                            sink.send(piece.take(&kept, &added)?).await;
+                        }
+                        continue;
+                    }
                     for row in action.act(values, &execution.context).await? {
                         pending.bytes += row.as_deref().map_or(0, row_size);
                         pending.rows.push(row?);
                         pending.sources.push(source as u32);
                         if pending.rows.len() >= max_rows || pending.bytes >= batch::MAX_BYTES {
                             sink.send(pending.take(&kept, &added)?).await;
-                            max_rows = if is_locking { 1 } else { batch::MAX_ROWS.min(2 * max_rows) };
+                            max_rows = batch::MAX_ROWS.min(2 * max_rows);
                         }
                     }
                 }

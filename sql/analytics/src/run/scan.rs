@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_executor::{Row, Scan};
-use sql_planner::{Comparison, Expr, ExprKind};
+use sql_planner::{Comparison, Expr, ExprKind, SubqueryKind};
 use sql_types::{Datum, Type};
 
 use super::advice::{Count, Tally, count};
@@ -115,9 +115,10 @@ impl Frame {
         produce(|sink| async move {
             let Kind::Values(columns, lists) = &operator.kind else { return Err(Failure::internal("not a VALUES list")) };
             let (mut rows, mut bytes) = (Vec::new(), 0);
+            let max_rows = if lists.iter().flatten().any(Expr::is_row_wise) { 1 } else { batch::MAX_ROWS };
             for (number, list) in lists.iter().enumerate() {
                 rows.push(execution.row(list, &mut bytes).await?);
-                if rows.len() == batch::MAX_ROWS || bytes >= batch::MAX_BYTES || number + 1 == lists.len() {
+                if rows.len() == max_rows || bytes >= batch::MAX_BYTES || number + 1 == lists.len() {
                     sink.send(Batch::from_rows(&std::mem::take(&mut rows), &batch::types(columns))).await;
                     bytes = 0;
                 }
@@ -131,7 +132,17 @@ impl Frame {
         let (execution, subquery, outer) = (self.execution.clone(), subquery.clone(), expr.args.clone());
         let columns: Vec<_> = positions.into_iter().zip(batch::types(outputs)).collect();
         Ok(produce(|sink| async move {
-            let rows = subquery.rows(&execution.row(&outer, &mut 0).await?, &*execution.context).await?;
+            let outer = execution.row(&outer, &mut 0).await?;
+            // The condition that an `IN` list comes from may be checked again, and must then find the same rows in the cache.
+            if subquery.kind == SubqueryKind::Rows
+                && let Some(mut batches) = execution.context.rows_on_demand(&subquery, &outer)
+            {
+                while let Some(rows) = batches.try_next().await? {
+                    send_rows(&sink, &rows, &columns).await;
+                }
+                return Ok(());
+            }
+            let rows = subquery.rows(&outer, &*execution.context).await?;
             send_rows(&sink, &rows, &columns).await;
             Ok(())
         }))

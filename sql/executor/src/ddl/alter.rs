@@ -8,6 +8,7 @@ use sql_types::{Error, Result};
 
 use super::columns::require_unused_column_name;
 use super::constraints::require_unused_constraint_name;
+use super::grants::transfer;
 use super::{Editor, column_position, find_constraint};
 use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind, Rule};
 use crate::{Context, Property};
@@ -156,7 +157,7 @@ impl Editor {
             Alteration::SetOwner(role) => {
                 let owner = self.context.new_owner(role).await?;
                 for oid in with_sequences {
-                    self.update(oid, |table| table.owner.clone_from(&owner)).await?;
+                    self.update(oid, |table| transfer(&mut table.owner, &mut table.grants, &owner)).await?;
                 }
             }
             Alteration::Sequence(options) => self.alter_sequence(oid, options).await?,
@@ -222,9 +223,12 @@ impl Editor {
         Ok(())
     }
 
-    async fn alter_schema(&mut self, schema: Schema, actions: &[Alteration]) -> Result<()> {
+    async fn alter_schema(&mut self, mut schema: Schema, actions: &[Alteration]) -> Result<()> {
         match actions {
-            [Alteration::SetOwner(role)] => self.save_schema(Schema { owner: self.context.new_owner(role).await?, ..schema }).await,
+            [Alteration::SetOwner(role)] => {
+                transfer(&mut schema.owner, &mut schema.grants, &self.context.new_owner(role).await?);
+                self.save_schema(schema).await
+            }
             [Alteration::Rename(new)] => {
                 ensure!(!new.starts_with("pg_") && !schema.name.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{new}\"");
                 self.require_new_schema_name(new)?;

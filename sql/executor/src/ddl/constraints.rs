@@ -51,7 +51,9 @@ impl Editor {
 
     pub(super) fn define_check(&self, condition: &Node, table: &Table) -> Result<(String, Expr)> {
         let (text, bound) = define_scalar(condition, table, CONDITION, Place::Row, &*self.context)?;
-        ensure!(!bound.needs_io(), FEATURE_NOT_SUPPORTED, "a check constraint with side effects is not supported");
+        if bound.needs_io() {
+            return Err(Error::unsupported("a check constraint with side effects"));
+        }
         Ok((text, bound))
     }
 

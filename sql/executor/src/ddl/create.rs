@@ -24,7 +24,10 @@ impl Editor {
         ensure!(!name.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{name}\"");
         if self.skip_if(if_not_exists, self.require_new_schema_name(name))?.is_some() {
             let grants = self.default_grants(&owner, 'n', "");
-            self.save_schema(Schema { oid: self.new_oid().await?, name: name.to_owned(), owner, grants, comment: None }).await?;
+            let revoked = self.default_revocations(&owner, 'n');
+            let oid = self.new_oid().await?;
+            self.save_schema(Schema { oid, name: name.to_owned(), owner, grants, comment: None }).await?;
+            self.set_revoked_from_owner(oid, revoked).await?;
         }
         Ok(())
     }
@@ -64,11 +67,14 @@ impl Editor {
         }
         self.require_unused_type_name(&schema, &name.name)?;
         let table = self.new_relation(schema, name.name.clone(), matches!(definition, RelationDefinition::Sequence(_))).await?;
-        match definition {
-            RelationDefinition::Table(definition) => self.create_table(table, definition).await.map(|()| None),
-            RelationDefinition::Sequence(options) => self.create_sequence(table, options, None).await.map(|()| None),
-            RelationDefinition::Query(query) => self.create_from_query(table, query).await,
-        }
+        let oid = table.oid;
+        let rows = match definition {
+            RelationDefinition::Table(definition) => self.create_table(table, definition).await.map(|()| None)?,
+            RelationDefinition::Sequence(options) => return self.create_sequence(table, options, None).await.map(|()| None),
+            RelationDefinition::Query(query) => self.create_from_query(table, query).await?,
+        };
+        self.set_revoked_from_owner(oid, self.default_revocations(self.context.user(), 'r')).await?;
+        Ok(rows)
     }
 
     fn reads_temporary(&self, definition: &QueryDefinition) -> Result<bool> {
@@ -166,7 +172,9 @@ impl Editor {
         let (oid, context) = (table.oid, self.context.clone());
         if definition.kind == ObjectKind::Table {
             let bound = bind_query(&definition.query, &*context)?;
-            ensure!(bound.parameters.is_empty(), FEATURE_NOT_SUPPORTED, "a parameter in the definition of a relation is not supported");
+            if !bound.parameters.is_empty() {
+                return Err(Error::unsupported("a parameter in the definition of a relation"));
+            }
             add_result_columns(&mut table, &definition.columns, &bound.columns)?;
             self.save(table).await?;
             self.update_options(oid, |options| options.on_commit = definition.on_commit).await?;
@@ -244,6 +252,7 @@ impl Editor {
         if let Some(count) = Box::pin(self.context.populate_continuous(oid)).await? {
             return Ok(count);
         }
+        let _on_demand = query.plan.side_effects().forbid_batches().then(|| self.context.begin_on_demand());
         let (mut rows, mut count) = (QueryPlan::new(&self.catalog(), query)?.run(&self.context).await?, 0);
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len() as u64;

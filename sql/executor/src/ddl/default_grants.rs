@@ -1,12 +1,14 @@
 //! `ALTER DEFAULT PRIVILEGES`, and the grants with which objects are created.
 
+use std::collections::BTreeSet;
+
 use sql_planner::objects::{Definition, Object};
 use sql_planner::schema::{Grants, Oid, Privilege};
 use sql_syntax::ast::{self, Node};
 use sql_types::Result;
 
 use super::Editor;
-use super::grants::{apply, change, object_privileges};
+use super::grants::{Change, object_privileges, privileges};
 use crate::privileges::PUBLIC;
 use crate::syntax::{self, Role, text};
 
@@ -31,6 +33,11 @@ impl Editor {
             grants.entry(role.clone()).or_default().extend(privileges);
         }
         grants
+    }
+
+    /// The privileges that the owner of a new object starts without.
+    pub(super) fn default_revocations(&self, owner: &str, kind: char) -> BTreeSet<Privilege> {
+        self.stored_defaults(owner, kind, None).map(|object| object.revoked_from_owner.clone()).unwrap_or_default()
     }
 
     pub(super) fn default_grants_in(&self, schema: Oid) -> Vec<Oid> {
@@ -75,12 +82,21 @@ impl Editor {
                 Object { owner: owner.to_owned(), grants: initial(kind, schema), ..new }
             }
         };
-        if kind == 'f' {
-            object_privileges(action)?.into_iter().for_each(|privilege| change(&mut object.grants, privilege, &users, !action.is_grant));
+        let named = if kind == 'f' {
+            object_privileges(action)?
         } else {
-            syntax::grant(action).and_then(|grant| apply(&grant, grant.kind, &users, &mut object.grants))?;
+            let grant = syntax::grant(action)?;
+            privileges(&grant, grant.kind)?.to_vec()
+        };
+        let change = Change { privileges: &named, users: &users, is_revoke: !action.is_grant };
+        change.apply(&mut object.grants);
+        // The defaults for a schema only add to the others.
+        if schema.is_none() {
+            change.apply_to_owner(owner, &mut object.revoked_from_owner);
+            object.grants.remove(owner);
         }
-        let (oid, is_initial) = (object.oid, object.grants == initial(kind, schema));
+        let oid = object.oid;
+        let is_initial = object.grants == initial(kind, schema) && object.revoked_from_owner.is_empty();
         self.save_object(object).await?;
         if is_initial { self.drop_all(vec![oid], false).await } else { Ok(()) }
     }

@@ -1,6 +1,7 @@
 //! Dropping objects and what depends on them.
 
 use futures::future::BoxFuture;
+use sql_planner::binder::grouped_tables;
 use sql_planner::definition;
 use sql_planner::objects::Definition;
 use sql_planner::schema::{Column, Constraint, Oid, Schema};
@@ -52,7 +53,7 @@ impl Editor {
         self.lock(schema.oid).await?;
         let members = [self.relations_in(&schema.name), self.objects_in(&schema.name)].concat();
         members.iter().try_for_each(|oid| self.cascade_to(&self.describe(*oid), &format!("schema {}", schema.name), cascade))?;
-        self.drop_all([members, self.default_grants_in(schema.oid)].concat(), cascade).await?;
+        self.drop_all([members, self.default_grants_in(schema.oid), self.parts_of(schema.oid)].concat(), cascade).await?;
         self.change_catalog(|catalog| catalog.remove_schema(schema.oid));
         self.transaction().delete(layout::catalog_key(record::SCHEMA, schema.oid))
     }
@@ -189,6 +190,9 @@ impl Editor {
                 self.drop_dependent_constraint(child.oid, constraint, &format!("index {}", index.name), cascade).await?;
             }
         }
+        if index.primary {
+            self.drop_grouping_views(oid, &index.name, cascade).await?;
+        }
         let mut table = self.table(oid)?;
         table.indexes.retain(|other| other.oid != index.oid);
         table.constraints.retain(|constraint| constraint.index() != Some(index.oid));
@@ -198,6 +202,16 @@ impl Editor {
         }
         self.transaction().drop_range(layout::range(index.storage));
         self.save(table).await
+    }
+
+    /// Drops the views whose `GROUP BY` is valid only because of a table's primary key.
+    async fn drop_grouping_views(&mut self, table: Oid, key: &str, cascade: bool) -> Result<()> {
+        let catalog = self.catalog();
+        let mut views = self.dependent_views(table, None);
+        views.retain(|oid| catalog.table(*oid).is_some_and(|view| grouped_tables(view, &*self.context).contains(&table)));
+        let key = format!("constraint {key} on {}", self.describe(table));
+        views.iter().try_for_each(|view| self.cascade_to(&self.describe(*view), &key, cascade))?;
+        if views.is_empty() { Ok(()) } else { self.drop_all(views, cascade).await }
     }
 
     pub(super) async fn drop_dependent_constraint(

@@ -1,7 +1,9 @@
 //! `GRANT` and `REVOKE`.
 
-use sql_planner::objects::{CONNECT, TEMPORARY};
-use sql_planner::schema::{Grants, Privilege};
+use std::collections::BTreeSet;
+
+use sql_planner::objects::{CONNECT, Object, TEMPORARY};
+use sql_planner::schema::{Grants, Oid, Privilege};
 use sql_syntax::ast;
 use sql_types::{Error, Result};
 
@@ -10,6 +12,39 @@ use crate::Property;
 use crate::privileges::PUBLIC;
 use crate::syntax::{Grant, Name, ObjectKind, Role};
 
+/// What `GRANT` or `REVOKE` does to the privileges on one object.
+pub(super) struct Change<'a> {
+    pub(super) privileges: &'a [Privilege],
+    pub(super) users: &'a [String],
+    pub(super) is_revoke: bool,
+}
+
+impl Change<'_> {
+    pub(super) fn apply(&self, grants: &mut Grants) {
+        for user in self.users {
+            let held = grants.entry(user.clone()).or_default();
+            if self.is_revoke {
+                held.retain(|privilege| !self.privileges.contains(privilege));
+            } else {
+                held.extend(self.privileges);
+            }
+        }
+        grants.retain(|_, held| !held.is_empty());
+    }
+
+    /// An owner needs no grants, so what it lacks is recorded instead.
+    pub(super) fn apply_to_owner(&self, owner: &str, revoked: &mut BTreeSet<Privilege>) {
+        if !self.users.iter().any(|user| user == owner) {
+            return;
+        }
+        if self.is_revoke {
+            revoked.extend(self.privileges);
+        } else {
+            revoked.retain(|privilege| !self.privileges.contains(privilege));
+        }
+    }
+}
+
 impl Editor {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<()> {
         let users = self.grantees(&grant.roles, grant.revoke).await?;
@@ -17,15 +52,35 @@ impl Editor {
         for name in self.grant_targets(grant)? {
             if grant.kind == ObjectKind::Schema {
                 let mut schema = self.owned_schema(&name)?;
-                apply(grant, grant.kind, &users, &mut schema.grants)?;
-                self.save_schema(schema).await?;
+                let change = Change { privileges: privileges(grant, grant.kind)?, users: &users, is_revoke: grant.revoke };
+                change.apply(&mut schema.grants);
+                self.save_schema(schema.clone()).await?;
+                self.change_owner_privileges(schema.oid, &schema.owner, &change).await?;
             } else {
                 let (mut table, _) = self.owned(&name, if grant.kind == ObjectKind::Table { &kinds } else { &[ObjectKind::Sequence] })?;
-                apply(grant, ObjectKind::of(&table), &users, &mut table.grants)?;
+                let change = Change { privileges: privileges(grant, ObjectKind::of(&table))?, users: &users, is_revoke: grant.revoke };
+                change.apply(&mut table.grants);
+                let (oid, owner) = (table.oid, table.owner.clone());
                 self.save(table).await?;
+                self.change_owner_privileges(oid, &owner, &change).await?;
             }
         }
         Ok(())
+    }
+
+    async fn change_owner_privileges(&mut self, oid: Oid, owner: &str, change: &Change<'_>) -> Result<()> {
+        let mut revoked = self.catalog().objects().revoked_from_owner(oid).clone();
+        change.apply_to_owner(owner, &mut revoked);
+        self.set_revoked_from_owner(oid, revoked).await
+    }
+
+    /// For a relation or schema. Stores nothing unless it is a change.
+    pub(super) async fn set_revoked_from_owner(&mut self, oid: Oid, revoked: BTreeSet<Privilege>) -> Result<()> {
+        if *self.catalog().objects().revoked_from_owner(oid) == revoked {
+            return Ok(());
+        }
+        let object = Object { revoked_from_owner: revoked, ..self.options_object(oid).await? };
+        Box::pin(self.save_object(object)).await
     }
 
     pub(super) async fn grantees(&self, roles: &[Role], revoke: bool) -> Result<Vec<String>> {
@@ -53,7 +108,9 @@ impl Editor {
             }
         }
         for mut object in targets.into_iter().filter(|_| !privileges.is_empty()) {
-            privileges.iter().for_each(|privilege| change(&mut object.grants, *privilege, &users, !grant.is_grant));
+            let change = Change { privileges: &privileges, users: &users, is_revoke: !grant.is_grant };
+            change.apply(&mut object.grants);
+            change.apply_to_owner(&object.owner, &mut object.revoked_from_owner);
             self.save_object(object).await?;
         }
         Ok(())
@@ -100,24 +157,25 @@ pub(super) fn object_privileges(grant: &ast::GrantStmt) -> Result<Vec<Privilege>
     Ok(listed.map(|(_, privilege)| *privilege).collect())
 }
 
-pub(super) fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants) -> Result<()> {
+/// The privileges that a statement names for a relation or schema.
+pub(super) fn privileges(grant: &Grant, kind: ObjectKind) -> Result<&[Privilege]> {
     use Privilege::{Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
     let applicable: &[Privilege] = match kind {
         ObjectKind::Schema => &[Usage, Create],
         ObjectKind::Sequence => &[Usage, Select, Update],
         _ => &[Insert, Select, Update, Delete, Truncate, References, Trigger],
     };
-    for privilege in grant.privileges.as_deref().unwrap_or(applicable) {
+    let named = grant.privileges.as_deref().unwrap_or(applicable);
+    for privilege in named {
         ensure!(applicable.contains(privilege), INVALID_GRANT_OPERATION, "invalid privilege type {privilege:?} for {kind}");
-        change(grants, *privilege, users, grant.revoke);
     }
-    Ok(())
+    Ok(named)
 }
 
-pub(super) fn change(grants: &mut Grants, privilege: Privilege, users: &[String], revoke: bool) {
-    for user in users {
-        let held = grants.entry(user.clone()).or_default();
-        _ = if revoke { held.remove(&privilege) } else { held.insert(privilege) };
+/// Gives an object to another role. What was granted to the old owner as such does not stay with that role.
+pub(super) fn transfer(owner: &mut String, grants: &mut Grants, new_owner: &str) {
+    if owner != new_owner {
+        grants.remove(owner);
+        new_owner.clone_into(owner);
     }
-    grants.retain(|_, held| !held.is_empty());
 }

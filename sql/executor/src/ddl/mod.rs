@@ -64,7 +64,9 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
     }
     let result = Box::pin(editor.apply(ddl)).await;
     let nested = std::mem::replace(&mut scope.session.variables().changed_catalog, outer);
-    ensure!(nested.is_none(), FEATURE_NOT_SUPPORTED, "DDL in a routine that {command} calls is not supported");
+    if nested.is_some() {
+        return Err(Error::unsupported(format_args!("DDL in a routine that {command} calls")));
+    }
     // A failure, too, may be due to a definition that has changed since the snapshot.
     if result.as_ref().err().is_none_or(|error| !matches!(&error.code[..2], "08" | "40" | "57")) {
         editor.verify().await?;
@@ -147,6 +149,7 @@ impl Editor {
             name: name.to_owned(),
             owner,
             grants: Default::default(),
+            revoked_from_owner: Default::default(),
             comment: None,
             relation,
             definition,
@@ -165,6 +168,8 @@ impl Editor {
 
     /// Saves a relation unchanged, which stops the writers whose snapshot lacks a new rule for it.
     async fn touch(&mut self, relation: Option<Oid>) -> Result<()> {
+        // Options can also belong to a schema, which has no writers.
+        let relation = relation.filter(|oid| self.catalog().schema_by_oid(*oid).is_none());
         for oid in relation.into_iter().flat_map(|oid| self.catalog().family(oid)).collect::<Vec<_>>() {
             self.update(oid, |_| {}).await?;
         }
@@ -182,13 +187,17 @@ impl Editor {
         if layout::encode_record(&options)? == layout::encode_record(self.options(relation))? {
             return Ok(());
         }
-        let definition = Definition::Options(options);
-        let known = self.catalog().objects().of_relation(relation).find(|object| object.options().is_some()).cloned();
-        let object = match known {
-            Some(known) => Object { definition, ..Object::clone(&known) },
-            None => self.new_object("", "", Some(relation), definition).await?,
-        };
+        let object = Object { definition: Definition::Options(options), ..self.options_object(relation).await? };
         Box::pin(self.save_object(object)).await
+    }
+
+    /// The object that holds the options of a relation or schema. If there is none, it is a new one that has yet to be saved.
+    async fn options_object(&self, oid: Oid) -> Result<Object> {
+        let known = self.catalog().objects().of_relation(oid).find(|object| object.options().is_some()).cloned();
+        match known {
+            Some(known) => Ok(Object::clone(&known)),
+            None => self.new_object("", "", Some(oid), Definition::Options(RelationOptions::default())).await,
+        }
     }
 
     /// The schema in which to create an object with this name.

@@ -4,6 +4,7 @@ use sql_planner::objects::{Definition, Object, RoutineKind};
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{EXTENSIONS, Error, Result, Type};
 
+use super::grants::transfer;
 use super::{Editor, find_constraint};
 use crate::syntax::{Name, ObjectKind, Role, text};
 
@@ -63,8 +64,9 @@ impl Editor {
             Node::RenameStmt(rename) => self.rename_object(rename).await,
             Node::DropStmt(drop) => self.drop_named(drop).await,
             Node::AlterOwnerStmt(change) => {
-                let object = self.owned_of_kind(&change.object_type, &change.object).await?;
-                self.save_object(Object { owner: self.context.new_owner(&Role::from(&change.newowner)).await?, ..object }).await
+                let mut object = self.owned_of_kind(&change.object_type, &change.object).await?;
+                transfer(&mut object.owner, &mut object.grants, &self.context.new_owner(&Role::from(&change.newowner)).await?);
+                self.save_object(object).await
             }
             Node::AlterObjectSchemaStmt(change) => {
                 let object = self.owned_of_kind(&change.object_type, &change.object).await?;
@@ -102,11 +104,9 @@ impl Editor {
             }
             _ => {
                 let database = catalog.database();
-                ensure!(
-                    text(object)? == database.name,
-                    FEATURE_NOT_SUPPORTED,
-                    "changing a database other than the current one is not supported"
-                );
+                if text(object)? != database.name {
+                    return Err(Error::unsupported("changing a database other than the current one"));
+                }
                 ensure!(self.context.acts_as(&database.owner), INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
                 let (owner, grants) = (database.owner.clone(), catalog.objects().database_grants().clone());
                 match catalog.objects().database() {
@@ -182,7 +182,9 @@ impl Editor {
     async fn drop_named(&mut self, drop: &ast::DropStmt) -> Result<()> {
         let mut going = Vec::new();
         for object in &drop.objects {
-            ensure!(!is_plpgsql(&drop.remove_type, object), FEATURE_NOT_SUPPORTED, "dropping the extension {PLPGSQL} is not supported");
+            if is_plpgsql(&drop.remove_type, object) {
+                return Err(Error::unsupported(format_args!("dropping the extension {PLPGSQL}")));
+            }
             let found = self.owned_of_kind(&drop.remove_type, object).await;
             going.extend(self.skip_if(drop.missing_ok, found)?.map(|object| object.oid));
         }

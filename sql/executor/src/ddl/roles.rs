@@ -65,7 +65,9 @@ impl Editor {
                 (name, _) => return Err(Error::unsupported(format!("the role option {}", name.to_uppercase())).with_hint(ACL_HINT)),
             }
         }
-        ensure!(password.is_none() || role.can_login, FEATURE_NOT_SUPPORTED, "a password for a role without LOGIN is not supported");
+        if password.is_some() && !role.can_login {
+            return Err(Error::unsupported("a password for a role without LOGIN"));
+        }
         let name = object.name.clone();
         self.save_object(object).await?;
         for (group, member) in memberships {
@@ -77,7 +79,9 @@ impl Editor {
     /// This changes a user of the server at once, whether or not the transaction commits.
     async fn set_password(&self, name: &str, password: &str) -> Result<()> {
         let (session, is_md5) = (self.context.session(), password.len() == 35 && password.starts_with("md5"));
-        ensure!(!is_md5, FEATURE_NOT_SUPPORTED, "an MD5 password is not supported");
+        if is_md5 {
+            return Err(Error::unsupported("an MD5 password"));
+        }
         let origin = crate::lock(&session.activity).client.unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         self.transaction().finish_statement().await?;
         session.instance.storage.set_password((&session.user.name, origin), name, password).await

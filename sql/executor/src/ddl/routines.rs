@@ -182,11 +182,9 @@ impl Editor {
         let is_compatible = |ty: &Type| matches!(ty, Type::AnyCompatible | Type::AnyCompatibleArray);
         let (compatible, exact): (Vec<_>, Vec<_>) =
             routine.signature().into_iter().filter(|ty| ty.is_polymorphic()).partition(is_compatible);
-        ensure!(
-            compatible.is_empty() || exact.is_empty(),
-            FEATURE_NOT_SUPPORTED,
-            "mixing anyelement and anycompatible parameters is not supported"
-        );
+        if !compatible.is_empty() && !exact.is_empty() {
+            return Err(Error::unsupported("mixing anyelement and anycompatible parameters"));
+        }
         let (name, catalog) = (Name::from_parts(names)?, self.catalog());
         let schema = self.creation_schema(&name).await?;
         let mut namesakes = catalog
@@ -197,7 +195,8 @@ impl Editor {
         let Some((object, old)) = namesakes.find(|(_, old)| old.signature() == routine.signature()) else {
             let object = self.new_object(&schema, &name.name, None, Definition::Routine(routine)).await?;
             let (oid, grants) = (object.oid, self.default_grants(&object.owner, 'f', &schema));
-            return self.save_under_new_name(Object { grants, ..object }).await.map(|()| oid);
+            let revoked_from_owner = self.default_revocations(&object.owner, 'f');
+            return self.save_under_new_name(Object { grants, revoked_from_owner, ..object }).await.map(|()| oid);
         };
         let object = self.require_owner(object)?;
         ensure!(

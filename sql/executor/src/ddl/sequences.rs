@@ -43,7 +43,10 @@ impl Editor {
         }
         let columns = [("last_value", Type::Int8), ("log_cnt", Type::Int8), ("is_called", Type::Bool)];
         table.columns = columns.map(|(name, ty)| Column { not_null: true, ..Column::new(name, ty) }).into();
-        self.save(Table { kind: TableKind::Sequence(sequence), ..table }).await
+        let oid = table.oid;
+        let revoked = self.default_revocations(&table.owner, 'S');
+        self.save(Table { kind: TableKind::Sequence(sequence), ..table }).await?;
+        self.set_revoked_from_owner(oid, revoked).await
     }
 
     /// Moves the counter to new storage, so that a rollback restores the old one.

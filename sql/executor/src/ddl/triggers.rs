@@ -73,7 +73,7 @@ impl Editor {
         match self.routines_named(names)?.into_iter().find(|(_, routine)| routine.signature().is_empty()) {
             Some((object, routine)) => {
                 ensure!(routine.result == Type::Trigger, INVALID_OBJECT_DEFINITION, "function {name} must return type trigger");
-                let may_call = self.context.holds(self.context.user(), &object.owner, &object.grants, Privilege::Usage);
+                let may_call = self.context.holds(self.context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage);
                 ensure!(may_call, INSUFFICIENT_PRIVILEGE, "permission denied for function {name}");
                 Ok(Callee::Routine(object.oid))
             }

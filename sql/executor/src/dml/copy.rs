@@ -70,7 +70,17 @@ impl CopyIn {
         &self.target.rules.table.name
     }
 
-    pub(crate) async fn write(&mut self, mut rows: Vec<Row>) -> Result<()> {
+    pub(crate) async fn write(&mut self, rows: Vec<Row>) -> Result<()> {
+        if !self.target.rules.inserts_row_by_row(&self.positions) {
+            return self.write_together(rows).await;
+        }
+        for row in rows {
+            self.write_together(vec![row]).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_together(&mut self, mut rows: Vec<Row>) -> Result<()> {
         let modified = Vec::from_iter(self.columns.iter().enumerate().filter(|(_, column)| column.typmod != NO_TYPMOD));
         for row in &mut rows {
             for &(index, column) in &modified {

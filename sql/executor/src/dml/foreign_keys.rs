@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use sql_planner::objects::{self, Deferral, IndexOptions};
-use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, Oid, ReferentialAction, Table};
+use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, Oid, Privilege, ReferentialAction, Table};
 use sql_planner::{Budget, Expr};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
@@ -322,6 +322,7 @@ impl Link {
         leave_io_thread().await;
         let (rules, deletes) =
             (context.catalog().rules(self.child.oid)?, action == ReferentialAction::Cascade && replacements.values().all(Option::is_none));
+        context.require_owner_privilege(self.child.oid, if deletes { Privilege::Delete } else { Privilege::Update })?;
         let event = if deletes { objects::Event::Delete } else { objects::Event::Update };
         let mut target = Target::new(context, rules.clone(), Arc::default(), &[event], self.columns.clone())?;
         let mode = if deletes { LockMode::Update } else { LockMode::NoKeyUpdate };

@@ -13,7 +13,7 @@ use crate::explain::Stage;
 use crate::plan::{Input, QueryPlan};
 use crate::rules::{Rules, uses_sequence};
 use crate::scan::BATCH_ROWS;
-use crate::short::{are_short, calls_volatile_routine};
+use crate::short::are_short;
 use crate::{Catalog, Context, Row};
 
 pub(crate) struct Insert {
@@ -34,14 +34,14 @@ enum Source {
 }
 
 impl Insert {
-    pub(crate) fn new(catalog: &Catalog, insert: sql_planner::Insert, checks: Vec<RowCheck>) -> Result<Self> {
+    pub(crate) fn new(catalog: &Catalog, insert: sql_planner::Insert, checks: Vec<RowCheck>, is_row_wise: bool) -> Result<Self> {
         let sql_planner::Insert { table, mut columns, source, on_conflict, returning } = insert;
         let rules = catalog.rules(table.oid)?;
         let listed = if let InsertSource::Values(rows) = &source { &rows[..] } else { &[] };
         let observes_sequences = listed.iter().flatten().flatten().chain(&returning).any(uses_sequence);
-        let observes_rows = observes_sequences
-            || rules.is_row_wise
-            || listed.iter().flatten().flatten().chain(&returning).chain(rules.expressions()).any(calls_volatile_routine);
+        // A list can ask for the default of any column.
+        let always_given = if listed.is_empty() { &columns[..] } else { &[] };
+        let observes_rows = is_row_wise || rules.inserts_row_by_row(always_given);
         let source = match source {
             // PostgreSQL evaluates the values and defaults of a single row together, in column order.
             InsertSource::Values(rows) if observes_sequences && rows.len() == 1 => {

@@ -15,7 +15,7 @@ use crate::plan::{Input, QueryPlan};
 use crate::row_locks::lock_and_recheck;
 use crate::rules::Rules;
 use crate::scan::Cursor;
-use crate::short::{are_short, calls_volatile_routine};
+use crate::short::are_short;
 use crate::{Catalog, Context, Row};
 
 pub(crate) struct Modify {
@@ -41,6 +41,7 @@ impl Modify {
         assignments: Option<Vec<Assignment>>,
         returning: Vec<Expr>,
         checks: Vec<RowCheck>,
+        is_row_wise: bool,
     ) -> Result<Self> {
         let sql_planner::Target { table, filter, join } = target;
 
@@ -49,8 +50,8 @@ impl Modify {
             Some(query) => Source::Join(QueryPlan::new(catalog, &query)?),
             None => Source::Table(Arc::new(AccessPath::new(rules.clone(), filter.clone(), [table.key_position()]))),
         };
-        let is_row_wise = rules.is_row_wise
-            || assignments.iter().flatten().flat_map(|assignment| &assignment.value).chain(&returning).any(calls_volatile_routine);
+        let mut defaulted = assignments.iter().flatten().filter(|assignment| assignment.value.is_none());
+        let is_row_wise = is_row_wise || rules.is_row_wise || defaulted.any(|assignment| rules.default_sees_rows(assignment.column));
         Ok(Self { rules, source, filter, assignments, returning, checks: checks.into(), is_row_wise })
     }
 

@@ -98,7 +98,7 @@ impl Target {
             routed.sort_by_key(|(rules, _)| rules.table.oid);
         }
         let is_batched = !self.rules.is_row_wise;
-        for run in routed.chunk_by_mut(|a, b| is_batched && a.0.table.oid == b.0.table.oid) {
+        for run in routed.chunk_by_mut(|a, b| is_batched && !a.0.checks_see_rows && a.0.table.oid == b.0.table.oid) {
             let (rules, mut rows) = (run[0].0.clone(), Vec::from_iter(run.iter_mut().map(|(_, row)| std::mem::take(row))));
             self.enter(&rules).await;
             if !is_batched && !self.context.fire_before(&rules, self.occasion(Event::Insert, None), Some(&mut rows[0]))? {
@@ -140,7 +140,8 @@ impl Target {
         for (old, new) in edits {
             let rules = self.holder_of(&old)?;
             self.enter(&rules).await;
-            if !batch.is_empty() && (rules.table.oid != batch_rules.table.oid || self.rules.is_row_wise) {
+            let sees_earlier_rows = self.rules.is_row_wise || (rules.checks_see_rows && new.is_some());
+            if !batch.is_empty() && (rules.table.oid != batch_rules.table.oid || sees_earlier_rows) {
                 self.write(&batch_rules, std::mem::take(&mut batch), returning).await?;
             }
             let (table, event) = (&self.rules.table, if new.is_some() { Event::Update } else { Event::Delete });

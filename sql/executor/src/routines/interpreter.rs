@@ -9,8 +9,9 @@ use sql_storage::is_stale_catalog;
 use sql_types::{CastContext, Datum, Error, NO_TYPMOD, Result, Type, can_cast, sqlstate};
 
 use super::frame::{Frame, convert};
+use super::loops::LoopRows;
 use super::program::{Block, CASE_OPERAND, Declaration, DeclaredType, Path, Program, Source, Sql, Step, Steps};
-use super::runner::Executed;
+use super::runner::{Consumer, Executed};
 use super::{Control, mismatch};
 use crate::context::is_restart;
 use crate::scope::Scope;
@@ -34,6 +35,8 @@ pub(super) struct Interpreter<'a> {
     control: Option<&'a mut dyn Control>,
     /// How many enclosing blocks have handlers.
     protected: usize,
+    /// The enclosing loops over queries, outermost first.
+    pub(super) loops: Vec<LoopRows>,
     result: Type,
     /// Present if the routine returns a set.
     set: Option<(Vec<Datum>, Budget)>,
@@ -45,6 +48,9 @@ pub(super) struct Interpreter<'a> {
 
 impl Control for Interpreter<'_> {
     fn end(&mut self, commit: bool, chain: bool) -> Result<Scope> {
+        if self.control().is_some() {
+            self.complete_loop_queries()?;
+        }
         let control = self.control.as_mut().filter(|_| self.protected == 0);
         let control = control.ok_or_else(|| error!(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"))?;
         self.scope = Scope { depth: self.scope.depth, ..control.end(commit, chain)? };
@@ -67,6 +73,7 @@ impl<'a> Interpreter<'a> {
             can_write,
             control,
             protected: 0,
+            loops: Vec::new(),
             result: Type::Void,
             set: None,
             row_count: 0,
@@ -77,6 +84,11 @@ impl<'a> Interpreter<'a> {
 
     pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
         (self.control.is_some() && self.protected == 0).then_some(self)
+    }
+
+    /// Whether the routine runs entirely within its caller's transaction.
+    pub(super) fn is_atomic(&self) -> bool {
+        self.control.is_none()
     }
 
     /// Adds the routine to the context of an error. A position would refer to text that the client has not sent.
@@ -103,9 +115,11 @@ impl<'a> Interpreter<'a> {
     /// Runs a body in SQL, whose last statement gives the result.
     pub(super) fn run_sql(&mut self, program: &Program, result: Type, returns_set: bool) -> Result<Datum> {
         let mut last = Executed::default();
-        for (line, sql) in sql_statements(program) {
+        let mut statements = sql_statements(program).peekable();
+        while let Some((line, sql)) = statements.next() {
             (self.line, self.result) = (line, result);
-            last = self.run_sql_statement(sql, None)?;
+            let gives_one_value = statements.peek().is_none() && !returns_set && result != Type::Void;
+            last = self.run_sql_statement(sql, None, if gives_one_value { Consumer::FirstRows(1) } else { Consumer::AllRows })?;
         }
         if result == Type::Void {
             return Ok(if returns_set { Vec::new().into() } else { Datum::Null });
@@ -239,7 +253,8 @@ impl<'a> Interpreter<'a> {
         let is_fatal =
             is_restart(&error) || is_stale_catalog(&error) || error.code.starts_with("08") || error.code == sqlstate::ADMIN_SHUTDOWN;
         let catches = |code: &&str| match *code {
-            "" => !matches!(error.code, sqlstate::QUERY_CANCELED | sqlstate::ASSERT_FAILURE),
+            // The handler was written for PostgreSQL, which would not have failed for want of a feature.
+            "" => !matches!(error.code, sqlstate::QUERY_CANCELED | sqlstate::ASSERT_FAILURE) && !error.is_missing_feature(),
             code => code == error.code || (code.ends_with("000") && code[..2] == error.code[..2]),
         };
         let Some((_, handler)) = block.handlers.iter().find(|(codes, _)| !is_fatal && codes.iter().any(catches)) else { return Err(error) };
@@ -285,7 +300,7 @@ impl<'a> Interpreter<'a> {
             Step::Return(expr) => return self.result_value(expr.as_ref()).map(Flow::Return),
             Step::ReturnNext(expr) => self.result_value(expr.as_ref()).and_then(|value| self.add_results(vec![value]))?,
             Step::ReturnQuery(source) => {
-                let mut executed = self.query(source)?;
+                let mut executed = self.query(source, Consumer::AllRows)?;
                 let columns = executed.columns.take().filter(|columns| fits(columns, self.result));
                 let columns = columns.ok_or_else(|| error!(DATATYPE_MISMATCH, "structure of query does not match function result type"))?;
                 self.count(executed.rows.len() as u64);
@@ -293,7 +308,9 @@ impl<'a> Interpreter<'a> {
             }
             Step::Assign(path, expr) => self.evaluate(expr).and_then(|(value, ty)| self.frame.assign(&self.context, path, value, ty))?,
             Step::Execute { source, into, is_strict } => self.execute_into(source, into, *is_strict)?,
-            Step::Perform(sql) => self.run_sql_statement(sql, None).map(|executed| self.count(executed.rows.len() as u64))?,
+            Step::Perform(sql) => {
+                self.run_sql_statement(sql, None, Consumer::AllRows).map(|executed| self.count(executed.rows.len() as u64))?
+            }
             Step::Raise(raise) => self.raise(raise)?,
             Step::Assert(condition, message) => self.assert(condition, message.as_ref())?,
             Step::Diagnostics { is_stacked, items } => self.diagnostics(*is_stacked, items)?,
@@ -324,14 +341,17 @@ impl<'a> Interpreter<'a> {
         self.frame.set_found(rows > 0);
     }
 
-    pub(super) fn query(&mut self, source: &Source) -> Result<Executed> {
-        Some(self.execute(source)?)
+    pub(super) fn query(&mut self, source: &Source, consumer: Consumer) -> Result<Executed> {
+        Some(self.execute(source, consumer)?)
             .filter(|executed| executed.columns.is_some())
             .ok_or_else(|| error!(INVALID_CURSOR_DEFINITION, "the statement does not return rows"))
     }
 
     fn execute_into(&mut self, source: &Source, into: &[Path], is_strict: bool) -> Result<()> {
-        let (mut executed, is_static) = (self.execute(source)?, matches!(source, Source::Static(_)));
+        let is_static = matches!(source, Source::Static(_));
+        // `STRICT` reads a second row to report it. In PostgreSQL, `EXECUTE` runs its query to the end.
+        let consumer = if is_static && !into.is_empty() { Consumer::FirstRows(1 + usize::from(is_strict)) } else { Consumer::AllRows };
+        let mut executed = self.execute(source, consumer)?;
         match executed.count {
             Some(rows) if is_static => self.count(rows),
             rows => self.row_count = rows.unwrap_or(0),

@@ -1,14 +1,63 @@
-//! The loops and cursors of PL/pgSQL. A query is read to its end before its first row is used.
+//! The loops and cursors of PL/pgSQL.
+//!
+//! A query without side effects is read to its end before its first row is used. Any other is read as in PostgreSQL.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+use sql_planner::Budget;
+use sql_storage::Nested;
 use sql_types::{Datum, Result, Type};
 
 use super::interpreter::{Flow, Interpreter};
 use super::program::{Loop, Path, Source, Sql, Steps};
-use crate::Rows;
+use super::runner::Consumer;
+use crate::context::without_restart;
 use crate::session::{Fetched, Window};
 use crate::syntax::Direction;
+use crate::{Context, Row, Rows};
+
+/// How many rows PostgreSQL fetches ahead for a loop, at first and then each time.
+const FIRST_PREFETCH_ROWS: usize = 10;
+const PREFETCH_ROWS: usize = 50;
+
+/// The rows of a `FOR` loop that its body has not seen yet.
+pub(super) struct LoopRows {
+    fetched: VecDeque<Row>,
+    rest: Option<Rows>,
+    /// The query's statement, until the query has ended.
+    running: Option<Nested>,
+    budget: Budget,
+}
+
+impl LoopRows {
+    fn next(&mut self, prefetch_rows: usize, context: &Context) -> Result<Option<Row>> {
+        if self.fetched.is_empty() {
+            self.budget.clear();
+            self.fetch(prefetch_rows, context)?;
+        }
+        Ok(self.fetched.pop_front())
+    }
+
+    fn fetch(&mut self, count: usize, context: &Context) -> Result<()> {
+        let Some(rest) = &mut self.rest else { return Ok(()) };
+        let rows = context.wait(rest.take_at_least(count, context)).map_err(without_restart)?;
+        if rows.len() < count {
+            self.end_query();
+        }
+        rows.iter().try_for_each(|row| self.budget.charge(row))?;
+        self.fetched.extend(rows);
+        Ok(())
+    }
+
+    /// Keeps what the query and the loop's body have written.
+    fn end_query(&mut self) {
+        self.rest = None;
+        if let Some(statement) = self.running.take() {
+            statement.finish();
+        }
+    }
+}
 
 impl Interpreter<'_> {
     pub(super) fn repeat(&mut self, label: &str, kind: &Loop, steps: &Steps) -> Result<Flow> {
@@ -33,14 +82,7 @@ impl Interpreter<'_> {
                 let values = (0..=(last - first) * sign).step_by(step as usize).map(|distance| first + distance * sign);
                 self.for_each(label, steps, values, |own, value| own.frame.store(&own.context, position, value.into(), Type::Int4))
             }
-            Loop::Rows(targets, source) => {
-                let (mut executed, mut packed) = (self.query(source)?, None);
-                let columns = executed.columns.take().unwrap_or_default();
-                if let Source::Cursor(..) = source {
-                    self.frame.declare(&targets[0][0], Type::Record, Datum::Null);
-                }
-                self.for_each(label, steps, executed.rows.drain(..), |own, row| own.assign_row(targets, &columns, &mut packed, row))
-            }
+            Loop::Rows(targets, source) => self.for_each_row(label, steps, targets, source),
             Loop::Elements { targets, slice, array } => {
                 let (array, ty) = self.evaluate(array)?;
                 ensure!(!array.is_null(), NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null");
@@ -59,17 +101,54 @@ impl Interpreter<'_> {
         }
     }
 
+    fn for_each_row(&mut self, label: &str, steps: &Steps, targets: &[Path], source: &Source) -> Result<Flow> {
+        let is_cursor = matches!(source, Source::Cursor(..));
+        let prefetches = self.is_atomic() && !is_cursor;
+        let (first_rows, later_rows) = if prefetches { (FIRST_PREFETCH_ROWS, PREFETCH_ROWS) } else { (1, 1) };
+        let mut executed = self.query(source, Consumer::Loop(first_rows))?;
+        let columns = executed.columns.take().unwrap_or_default();
+        if is_cursor {
+            self.frame.declare(&targets[0][0], Type::Record, Datum::Null);
+        }
+        let position = self.loops.len();
+        self.loops.push(LoopRows {
+            fetched: std::mem::take(&mut executed.rows).into(),
+            rest: executed.rest.take(),
+            running: executed.running.take(),
+            budget: self.scope.memory.budget(),
+        });
+        let mut packed = None;
+        let outcome = self.repeat_while(label, steps, |own| match own.loops[position].next(later_rows, &own.context)? {
+            Some(row) => own.assign_row(targets, &columns, &mut packed, row).map(|()| true),
+            None => Ok(false),
+        });
+        if outcome.is_ok() {
+            self.loops[position].end_query();
+        }
+        self.loops.truncate(position);
+        outcome
+    }
+
+    /// Computes the remaining rows of the enclosing loops, whose queries cannot outlive the transaction.
+    pub(super) fn complete_loop_queries(&mut self) -> Result<()> {
+        self.loops.iter_mut().rev().try_for_each(|rows| rows.fetch(usize::MAX, &self.context))
+    }
+
     fn for_each<T>(
         &mut self,
         label: &str,
         steps: &Steps,
-        items: impl Iterator<Item = T>,
+        mut items: impl Iterator<Item = T>,
         mut assign: impl FnMut(&mut Self, T) -> Result<()>,
     ) -> Result<Flow> {
+        self.repeat_while(label, steps, |own| items.next().map_or(Ok(false), |item| assign(own, item).map(|()| true)))
+    }
+
+    /// `advance` assigns the loop's variables, or returns false at the end.
+    fn repeat_while(&mut self, label: &str, steps: &Steps, mut advance: impl FnMut(&mut Self) -> Result<bool>) -> Result<Flow> {
         let (mut is_found, mut outcome) = (false, Flow::Next);
-        for item in items {
+        while advance(self)? {
             is_found = true;
-            assign(self, item)?;
             if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
                 outcome = flow;
                 break;
@@ -99,10 +178,11 @@ impl Interpreter<'_> {
     }
 
     pub(super) fn open(&mut self, cursor: &Path, source: &Source) -> Result<()> {
-        let (mut executed, session) = (self.query(source)?, self.scope.session.clone());
+        let (mut executed, session) = (self.query(source, Consumer::Cursor)?, self.scope.session.clone());
         let name = self.cursor_name(cursor).unwrap_or_else(|_| format!("<unnamed portal {}>", session.variables().cursors.mark() + 1));
-        let (columns, rows) = (executed.columns.take().unwrap_or_default(), std::mem::take(&mut executed.rows));
-        let window = self.context.wait(Window::new(Rows::Ready(rows), None, &session.memory))?;
+        let columns = executed.columns.take().unwrap_or_default();
+        let rows = executed.rest.take().unwrap_or_else(|| Rows::Ready(std::mem::take(&mut executed.rows)));
+        let window = self.context.wait(Window::new(rows, None, &session.memory))?;
         session.variables().cursors.declare(&name, false, columns, window)?;
         self.frame.assign(&self.context, cursor, name.into(), Type::RefCursor)
     }

@@ -73,7 +73,7 @@ fn element_type(routine: &Routine, args: &[Type]) -> Option<Type> {
 
 pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], control: Option<&mut dyn Control>) -> Result<Datum> {
     let (object, routine) = definition(context, function.routine().unwrap_or(0))?;
-    let may_call = context.holds(context.user(), &object.owner, &object.grants, Privilege::Usage);
+    let may_call = context.holds(context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage);
     ensure!(may_call, INSUFFICIENT_PRIVILEGE, "permission denied for function {}", object.name);
     ensure!(routine.result != Type::Trigger, FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
     let element = element_type(routine, &function.args);

@@ -66,7 +66,7 @@ impl Parser<'_> {
                 ["variable_conflict", choice @ ("error" | "use_variable" | "use_column")] => {
                     hides_columns = (choice != "error").then_some(choice == "use_variable")
                 }
-                [option, _] => bail!(FEATURE_NOT_SUPPORTED, "the PL/pgSQL option {option} is not supported"),
+                [option, _] => return Err(sql_types::Error::unsupported(format_args!("the PL/pgSQL option {option}"))),
             }
         }
         let label = self.label()?;

@@ -3,16 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use sql_planner::{AccessKind, ExprKind};
+use sql_storage::Nested;
 use sql_syntax::ast::{Names, Node};
-use sql_types::{Datum, NO_TYPMOD, Result, Type, Volatility};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
 
 use super::frame::{Bindings, convert};
 use super::interpreter::Interpreter;
 use super::program::{CachedPlan, Source, Sql};
-use crate::plan::Plan;
+use crate::plan::{Demand, Plan};
 use crate::scope::{RESTARTS_MAX, Scope};
+use crate::suspended::open_cursor;
 use crate::syntax::{Destination, Planned, Statement, Utility};
-use crate::{Context, Field, Outcome, Row, ddl, lock};
+use crate::{Context, Field, Outcome, Row, Rows, ddl, lock};
 
 const PLANS_PER_STATEMENT_MAX: usize = 16;
 /// Per statement of the client.
@@ -25,7 +27,21 @@ pub(super) struct Executed {
     pub(super) rows: Vec<Row>,
     /// Of the rows returned or changed, if it is a statement that has any.
     pub(super) count: Option<u64>,
+    /// The rows of a query with side effects that have not been computed yet. Only a loop or a cursor gets any.
+    pub(super) rest: Option<Rows>,
+    /// The statement, if a loop's query is still running. The statements of the loop's body run inside it.
+    pub(super) running: Option<Nested>,
     _budget: Option<sql_planner::Budget>,
+}
+
+/// What reads the rows of a query.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Consumer {
+    AllRows,
+    FirstRows(usize),
+    /// A `FOR` loop, which starts with this many rows.
+    Loop(usize),
+    Cursor,
 }
 
 /// The values of `USING`. Without them, a statement reads the routine's variables.
@@ -79,7 +95,7 @@ impl Interpreter<'_> {
         {
             return Ok((expr.eval(&[], &sql_planner::Context { env: &*context, parameters: &parameters })?, expr.ty));
         }
-        let Executed { columns, mut rows, .. } = self.run_sql_statement(sql, None)?;
+        let Executed { columns, mut rows, .. } = self.run_sql_statement(sql, None, Consumer::FirstRows(2))?;
         let Some([column]) = columns.as_deref() else { bail!(SYNTAX_ERROR, "query \"{}\" must return one column", sql.text) };
         ensure!(rows.len() <= 1, CARDINALITY_VIOLATION, "query returned more than one row");
         Ok((rows.pop().and_then(|mut row| row.pop()).into(), column.ty))
@@ -90,18 +106,19 @@ impl Interpreter<'_> {
         convert(&self.context, value, from, (ty, NO_TYPMOD))
     }
 
-    pub(super) fn execute(&mut self, source: &Source) -> Result<Executed> {
+    pub(super) fn execute(&mut self, source: &Source, consumer: Consumer) -> Result<Executed> {
         match source {
-            Source::Static(sql) => self.run_sql_statement(sql, None),
+            Source::Static(sql) => self.run_sql_statement(sql, None, consumer),
             Source::Dynamic(text, values) => {
                 let Datum::Text(text) = self.evaluate_as(text, Type::Text)? else {
                     bail!(NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null")
                 };
                 let values = values.iter().map(|value| self.evaluate(value)).collect::<Result<Vec<_>>>()?;
                 let _reserved = crate::session::reserve(&text, &self.scope.memory)?;
-                let mut statements = crate::syntax::parse(&text)?.into_iter();
-                statements.try_fold(Executed::default(), |_, (range, statement)| {
-                    self.run_sql_statement(&Sql::new(&text[range], statement), Some(&values))
+                let statements = crate::syntax::parse(&text)?;
+                let consumer = if statements.len() == 1 { consumer } else { Consumer::AllRows };
+                statements.into_iter().try_fold(Executed::default(), |_, (range, statement)| {
+                    self.run_sql_statement(&Sql::new(&text[range], statement), Some(&values), consumer)
                 })
             }
             Source::Cursor(cursor, arguments) => {
@@ -113,13 +130,13 @@ impl Interpreter<'_> {
                     }
                     // Its plan is not cached, because the positions of its parameters depend on where it is opened.
                     lock(&cursor.query.plans).retain(|_| cursor.parameters.is_empty());
-                    own.run_sql_statement(&cursor.query, None)
+                    own.run_sql_statement(&cursor.query, None, consumer)
                 })
             }
         }
     }
 
-    pub(super) fn run_sql_statement(&mut self, sql: &Sql, values: Values) -> Result<Executed> {
+    pub(super) fn run_sql_statement(&mut self, sql: &Sql, values: Values, consumer: Consumer) -> Result<Executed> {
         let context = self.context();
         // The calling statement can be restarted until its catalog has been verified.
         context.wait(context.transaction().finish_statement())?;
@@ -140,7 +157,7 @@ impl Interpreter<'_> {
                 if restarts.start > 0 {
                     scope.refresh_catalog().await?;
                 }
-                match self.attempt(&mut scope, sql, values).await {
+                match self.attempt(&mut scope, sql, values, consumer).await {
                     Err(error) if self.can_write && restarts.next().is_some() && scope.should_restart(&error).await => Ok(None),
                     result => result.map(Some),
                 }
@@ -148,9 +165,13 @@ impl Interpreter<'_> {
             let result = context.wait(attempt);
             session.variables().writing.truncate(writing);
             match result? {
-                Some(result) => {
-                    nested.into_iter().for_each(sql_storage::Nested::finish);
-                    break result;
+                Some((mut executed, call)) => {
+                    if matches!(consumer, Consumer::Loop(_)) && executed.rest.is_some() {
+                        executed.running = nested;
+                    } else {
+                        nested.into_iter().for_each(Nested::finish);
+                    }
+                    break (executed, call);
                 }
                 None => session.variables().restore(mark.clone()),
             }
@@ -183,9 +204,10 @@ impl Interpreter<'_> {
     }
 
     /// For `CALL` it returns the arguments and the plan, so that the procedure runs outside any statement and can commit.
-    async fn attempt(&self, scope: &mut Scope, sql: &Sql, values: Values<'_>) -> Result<(Executed, Option<Arc<Plan>>)> {
+    async fn attempt(&self, scope: &mut Scope, sql: &Sql, values: Values<'_>, consumer: Consumer) -> Result<(Executed, Option<Arc<Plan>>)> {
         let is_query = matches!(sql.statement, Statement::Planned(..) | Statement::Utility(Utility::Show(_)));
         ensure!(self.can_write || is_query, FEATURE_NOT_SUPPORTED, "this statement is not allowed in a non-volatile function");
+        let mut rows_wanted = usize::MAX;
         let outcome = match &sql.statement {
             Statement::Empty => Outcome::Empty,
             Statement::Utility(utility) => scope.run_utility(utility).await?,
@@ -208,19 +230,31 @@ impl Interpreter<'_> {
                     let rows = vec![plan.arguments(&context).await?];
                     return scope.transaction.finish_statement().await.map(|()| (Executed { rows, ..Executed::default() }, Some(plan)));
                 }
-                plan.run(&context).await?
+                match consumer {
+                    Consumer::FirstRows(count) => plan.run_for(&context, Demand::First(count)).await?,
+                    Consumer::Loop(count) if plan.can_defer_effects() => {
+                        rows_wanted = count;
+                        plan.run_for(&context, Demand::Gradual).await?
+                    }
+                    Consumer::Cursor if plan.can_defer_effects() => {
+                        rows_wanted = 0;
+                        open_cursor(&plan, &context).await?
+                    }
+                    _ => plan.run(&context).await?,
+                }
             }
             Statement::Transaction(crate::syntax::TransactionControl::Concurrently(_, command)) => {
                 bail!(ACTIVE_SQL_TRANSACTION, "{command} CONCURRENTLY cannot be executed from a function")
             }
-            Statement::Execute(..) => bail!(FEATURE_NOT_SUPPORTED, "running a prepared statement in a routine is not supported"),
+            Statement::Execute(..) => return Err(Error::unsupported("running a prepared statement in a routine")),
             _ => bail!(FEATURE_NOT_SUPPORTED, "this statement is not supported in a routine"),
         };
         let executed = match outcome {
-            Outcome::Rows { columns, rows, .. } => {
-                let (rows, mut budget) = (rows.collect(&self.context).await?, scope.memory.budget());
+            Outcome::Rows { columns, rows: mut source, .. } => {
+                let (rows, mut budget) = (source.take_at_least(rows_wanted, &self.context).await?, scope.memory.budget());
                 rows.iter().try_for_each(|row| budget.charge(row))?;
-                Executed { columns: Some(columns), count: Some(rows.len() as u64), rows, _budget: Some(budget) }
+                let rest = (rows.len() >= rows_wanted).then_some(source);
+                Executed { columns: Some(columns), count: Some(rows.len() as u64), rows, rest, running: None, _budget: Some(budget) }
             }
             Outcome::Done(tag) => Executed { count: tag.rows, ..Executed::default() },
             _ => Executed::default(),

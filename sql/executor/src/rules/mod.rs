@@ -39,6 +39,8 @@ pub(crate) struct Rules {
     pub(crate) triggers: Vec<BoundTrigger>,
     /// Whether a trigger of the table or of a partition runs before each row is written, and must see the rows before it.
     pub(crate) is_row_wise: bool,
+    /// Whether a check calls a volatile routine, which must see the rows before the one that it checks.
+    pub(crate) checks_see_rows: bool,
     pub(crate) skips_foreign_keys: bool,
     /// Whether its partition key and those of its ancestors are plain columns.
     has_column_keys: bool,
@@ -104,6 +106,7 @@ impl Rules {
             .into_iter()
             .filter(|(child, ..)| !catalog.objects().is_partitioned(child.oid))
             .map(|(child, constraint, _)| Link::new(catalog, child, constraint));
+        let checks = bind_checks(catalog, &table)?;
         let partitionings = catalog.objects().ancestors(table.oid).filter_map(|oid| catalog.objects().options(oid).partitioning.as_ref());
         Ok(Self {
             indexes: table
@@ -119,12 +122,13 @@ impl Rules {
             parent: options.partition_of.as_ref().map(|(parent, _)| *parent),
             triggers: BoundTrigger::compile_all(catalog, &table)?,
             is_row_wise: BoundTrigger::any_before_row(catalog, table.oid),
+            checks_see_rows: checks.iter().any(|(_, condition)| condition.side_effects().routines),
             skips_foreign_keys: options.skips_foreign_keys,
             has_column_keys: partitionings.flat_map(|(_, keys)| keys).all(|key| key.column().is_some()),
             scan_methods: catalog.scan_methods,
             constrained: table.visible_columns().filter(|(_, column)| column.ty.has_domain()).map(|(position, _)| position).collect(),
             generated,
-            checks: bind_checks(catalog, &table)?,
+            checks,
             table,
         })
     }
@@ -137,6 +141,17 @@ impl Rules {
     /// The same, but it may have partitions or be one.
     pub(crate) fn has_simple_writes(&self) -> bool {
         self.triggers.is_empty() && self.has_column_keys && self.constrained.is_empty() && self.indexes.iter().all(BoundIndex::is_plain)
+    }
+
+    /// Whether the default of a column calls a volatile routine, which must see the rows before its own.
+    pub(crate) fn default_sees_rows(&self, position: usize) -> bool {
+        matches!(&self.defaults[position], Some(ColumnDefault::Expression(expr)) if expr.side_effects().routines)
+    }
+
+    /// Whether each new row must be written before the next gets its defaults. The columns in `given` need none.
+    pub(crate) fn inserts_row_by_row(&self, given: &[usize]) -> bool {
+        let mut positions = 0..self.defaults.len();
+        self.is_row_wise || self.checks_see_rows || positions.any(|position| self.default_sees_rows(position) && !given.contains(&position))
     }
 
     /// The defaults, generated values, checks and index keys.

@@ -3,18 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use futures::StreamExt;
 use sql_planner::{Budget, Memory};
 use sql_types::{Error, Result};
 
-use crate::plan::Plan;
+use crate::context::without_restart;
 use crate::scope::Scope;
 use crate::syntax::Direction;
-use crate::{Context, Field, Outcome, Row, Rows};
+use crate::{Field, Row, Rows};
 
 const CURSORS_MAX: usize = 1000;
-/// Reserved for the pages that a suspended query has read and not yet used.
-const READ_AHEAD_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct Cursors {
@@ -50,40 +47,6 @@ pub(crate) struct Fetched {
     pub(crate) rows: Vec<Row>,
 }
 
-/// Runs a plan so that its rows can be read after later statements. If they cannot be computed that late, they are computed now.
-pub(super) async fn run_suspendable(plan: &Plan, context: &Context) -> Result<Outcome> {
-    // A reader copies the transaction's writes, and costs a point query a second request.
-    if !plan.can_suspend() || plan.is_self_contained || context.transaction().is_large() {
-        return run_to_end(plan, context).await;
-    }
-    let (own, reader) = (context.transaction().clone(), context.transaction().reader().await?);
-    let mut scope = Scope { transaction: reader.clone(), ..context.scope.clone() };
-    scope.interrupt.is_resumed = true;
-    let outcome = plan.run(&Context::new(scope, context.parameters().to_vec())).await;
-    own.adopt_reads(&reader);
-    Ok(match outcome? {
-        Outcome::Rows { columns, rows: Rows::Stream(mut batches), command } => {
-            let mut read_ahead = context.budget();
-            read_ahead.charge_bytes(READ_AHEAD_BYTES.min(context.memory().limit() / 16))?;
-            let batches = futures::stream::poll_fn(move |task| {
-                let _reserved = &read_ahead;
-                let batch = batches.poll_next_unpin(task);
-                own.adopt_reads(&reader);
-                batch
-            });
-            Outcome::Rows { columns, rows: Rows::Stream(batches.boxed()), command }
-        }
-        complete => complete,
-    })
-}
-
-pub(super) async fn run_to_end(plan: &Plan, context: &Context) -> Result<Outcome> {
-    Ok(match plan.run(context).await? {
-        Outcome::Rows { columns, rows, command } => Outcome::Rows { columns, rows: Rows::Ready(rows.collect(context).await?), command },
-        other => other,
-    })
-}
-
 impl Scope {
     /// Moves a cursor. Without `returns_rows`, it only counts them.
     pub(crate) async fn fetch(&self, name: &str, direction: Direction, returns_rows: bool) -> Result<Fetched> {
@@ -95,7 +58,8 @@ impl Scope {
             fetched.count += 1;
             if returns_rows { budget.charge(row).map(|()| fetched.rows.push(row.clone())) } else { Ok(()) }
         };
-        window.fetch(direction, visit).await?;
+        let _fetching = self.begin_fetch();
+        window.fetch(direction, visit).await.map_err(without_restart)?;
         if let Some(cursor) = self.session.variables().cursors.open.get_mut(name).filter(|cursor| cursor.number == number) {
             cursor.window = Some(window);
         }

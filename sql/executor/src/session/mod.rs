@@ -181,6 +181,15 @@ impl Session {
         self.scope.interrupt = self.scope.session.canceller.start_statement(self.scope.session.settings().statement_timeout);
     }
 
+    /// Computes the next rows of a result of [`Self::execute_suspendable`].
+    #[doc(hidden)]
+    pub async fn next_suspended_batch(&mut self, rows: &mut crate::Rows) -> Result<Option<Vec<Row>>> {
+        let _fetching = self.scope.begin_fetch();
+        let batch = rows.next_batch().await.map_err(crate::context::without_restart);
+        self.adopt_changes();
+        batch
+    }
+
     /// Inserts a batch of `COPY` rows.
     pub async fn copy_rows(&mut self, target: &mut CopyIn, rows: Vec<Row>) -> Result<()> {
         let result = self.scope.interrupt.run(Box::pin(target.write(rows))).await;

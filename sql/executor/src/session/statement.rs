@@ -2,6 +2,7 @@
 //!
 //! Queries and DML run optimistically on the session's cached catalog. The first reply from the engine shows whether that catalog is the one
 //! in the statement's snapshot. If it is not, the statement is undone, planned again and rerun, so the usual case costs no extra round trip.
+//! A function whose effect cannot be undone waits for that check first.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use sql_planner::binder::bind_scalar;
 use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type};
 
-use super::cursors::{Window, run_suspendable, run_to_end};
+use super::cursors::Window;
 use super::utility::show_columns;
 use super::{Arguments, Login, Prepared, Session, Source};
 use crate::plan::Plan;
 use crate::scope::RESTARTS_MAX;
+use crate::suspended::{open_cursor, open_portal, run_to_end};
 use crate::syntax::{Ddl, Destination, Statement, Utility};
 use crate::usage::Execution;
 use crate::{Context, Field, Outcome, Rows, Tag, ddl, leave_io_thread, routines};
@@ -55,6 +57,7 @@ impl Session {
             let mut variables = self.scope.session.variables();
             variables.notices.truncate(notices);
             variables.restore(mark.clone());
+            variables.locks.undo_statement();
             restarts += 1;
         }
     }
@@ -94,7 +97,7 @@ impl Session {
         }
         let outcome = match destination {
             Destination::Client if plan.call.is_some() => Box::pin(self.run_call(&plan, &context)).await?,
-            Destination::Client if self.in_portal => Box::pin(run_suspendable(&plan, &context)).await?,
+            Destination::Client if self.in_portal => Box::pin(open_portal(&plan, &context)).await?,
             Destination::Client => plan.run(&context).await?,
             _ => Box::pin(self.redirect(&plan, &context, destination)).await?,
         };
@@ -109,6 +112,8 @@ impl Session {
 
     async fn run_call(&mut self, plan: &Plan, context: &Context) -> Result<Outcome> {
         let arguments = plan.arguments(context).await?;
+        // The procedure may commit, after which the statement cannot run again.
+        context.transaction().finish_statement().await?;
         let result = plan.call.as_ref().map(|(procedure, _)| routines::call(context, procedure, &arguments, self.control())).transpose()?;
         Ok(match plan.columns.clone().zip(result) {
             Some((columns, row)) => Outcome::Rows {
@@ -126,7 +131,7 @@ impl Session {
         plan.is_self_contained && plan.accesses.iter().all(|access| locked.contains(&access.relation))
     }
 
-    async fn redirect(&mut self, plan: &Plan, context: &Context, destination: &Destination) -> Result<Outcome> {
+    async fn redirect(&mut self, plan: &Arc<Plan>, context: &Context, destination: &Destination) -> Result<Outcome> {
         if let &Destination::Explain(options) = destination {
             let rows = plan.explain(context, options).await?.into_iter().map(|line| vec![line.into()]).collect();
             return Ok(Outcome::Rows { columns: explain_columns(options.json), rows: Rows::Ready(rows), command: "EXPLAIN" });
@@ -138,7 +143,7 @@ impl Session {
         }
         context.transaction().finish_statement().await?;
         let outcome = match destination {
-            Destination::Cursor { hold: false, .. } => run_suspendable(plan, context).await?,
+            Destination::Cursor { hold: false, .. } => open_cursor(plan, context).await?,
             Destination::Cursor { .. } => run_to_end(plan, context).await?,
             _ => plan.run(context).await?,
         };

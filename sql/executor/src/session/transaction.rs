@@ -122,7 +122,7 @@ impl Session {
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
         self.scope.statement_time = sql_types::now();
         self.scope.interrupt = self.scope.session.canceller.start_statement(settings.statement_timeout);
-        self.scope.session.variables().writing.clear();
+        self.scope.session.variables().start_statement();
         self.open();
         lock(&self.scope.session.activity).start(&source.text.sql, self.scope.statement_time, self.scope.transaction_time);
         if self.open().status == Status::Failed {

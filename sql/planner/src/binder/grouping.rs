@@ -15,7 +15,7 @@ use super::ordered_set::direct_arguments;
 use super::query::check_width;
 use super::scope::{Clause, Relation, RelationKind, bare_name};
 use super::select::Targets;
-use crate::schema::Index;
+use crate::schema::{Index, Oid};
 use crate::{AggregateCall, ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind, SetOperation, TableScan, too_complex};
 
 /// PostgreSQL's limits.
@@ -210,14 +210,15 @@ impl Binder<'_> {
         let Some(id) = expr.as_column().filter(|id| input.contains(id)) else {
             return expr.args.iter_mut().try_for_each(|arg| self.read_groups(arg, groups, input));
         };
-        if !self.level.relations().any(|relation| groups.determine(relation, id)) {
+        let Some(table) = self.level.relations().find_map(|relation| groups.determine(relation, id)) else {
             let mut columns = self.level.relations().flat_map(|relation| relation.columns.iter().map(move |item| (relation, item)));
             let name = columns
                 .find(|(_, item)| item.expr == *expr)
                 .map_or("*".into(), |(relation, item)| format!("{}.{}", relation.name, item.name));
             let message = format!("column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate function");
             return Err(expr.source().blame(grouping_error(message)));
-        }
+        };
+        self.note(|notes| _ = notes.grouped_tables.insert(table));
         let column = self.describe(String::new(), expr);
         groups.keys.push((column.id, replace(expr, column.expr())));
         Ok(())
@@ -318,12 +319,13 @@ impl Groups {
         self.keys.iter().find(|(_, key)| key == expr).map(|(id, _)| *id)
     }
 
-    /// Whether the column belongs to the relation and every set includes the relation's primary key.
-    fn determine(&self, relation: &Relation, column: ColumnId) -> bool {
-        let RelationKind::Stored(TableScan { table, first }) = &relation.kind else { return false };
+    /// The table, if the column belongs to the relation and every set includes the relation's primary key.
+    fn determine(&self, relation: &Relation, column: ColumnId) -> Option<Oid> {
+        let RelationKind::Stored(TableScan { table, first }) = &relation.kind else { return None };
         let is_grouped =
             |position: &usize| self.keys.iter().any(|(id, key)| key.as_column() == Some(first + position) && !self.optional.contains(id));
-        (*first..=first + table.key_position()).contains(&column)
-            && table.primary_key().and_then(Index::columns).is_some_and(|positions| positions.iter().all(is_grouped))
+        let is_determined = (*first..=first + table.key_position()).contains(&column)
+            && table.primary_key().and_then(Index::columns).is_some_and(|positions| positions.iter().all(is_grouped));
+        is_determined.then_some(table.oid)
     }
 }

@@ -26,6 +26,7 @@ mod types;
 mod window;
 mod with;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
@@ -169,6 +170,19 @@ pub fn bind_view(view: &Arc<Table>, catalog: &dyn Catalog) -> Result<Bound> {
     let mut binder = Binder::new(catalog);
     let query = binder.view_query(view)?;
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
+}
+
+/// The tables whose primary keys a view needs, because it groups by one and reads other columns of that table.
+pub fn grouped_tables(view: &Arc<Table>, catalog: &dyn Catalog) -> BTreeSet<Oid> {
+    // Binding is costly, and few views group.
+    if view.view().is_none_or(|view| !view.query.to_ascii_uppercase().contains("GROUP")) {
+        return BTreeSet::new();
+    }
+    // With notes, the views that it reads are not expanded.
+    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(catalog) };
+    // A view that can no longer be bound must block neither a dump nor DDL.
+    _ = binder.view_query(view);
+    binder.notes.map(|notes| notes.grouped_tables).unwrap_or_default()
 }
 
 /// Whether rows can be changed through a view without a trigger.

@@ -2,7 +2,7 @@
 //!
 //! Nodes are identified by their location in the text.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use sql_syntax::ast::{ColumnRef, JoinExpr, Location, Node, TypeName};
 use sql_types::Type;
@@ -34,6 +34,8 @@ pub(crate) struct Notes {
     pub(crate) targets: HashMap<i32, usize>,
     /// The relation that a name after `FOR UPDATE OF` means.
     pub(crate) locked: HashMap<i32, Qualifier>,
+    /// The tables with a column that is read, although only their primary key is in `GROUP BY`.
+    pub(super) grouped_tables: BTreeSet<Oid>,
     /// The earlier subquery that one repeats.
     pub(crate) repeats: HashMap<i32, i32>,
     /// By [`type_key`].

@@ -287,7 +287,9 @@ impl Binder<'_> {
         } else if items.len() != 1 {
             return Err(Error::syntax("subquery must return only one column"));
         }
-        if kind != SubqueryKind::Array && !matches!(plan.node, Node::Limit(..)) {
+        // A limit of the query's own may allow more rows than the one that `EXISTS` needs.
+        let is_limited = matches!(plan.node, Node::Limit(..)) && !(kind == SubqueryKind::Exists && plan.side_effects().any());
+        if kind != SubqueryKind::Array && !is_limited {
             // The second row of a scalar subquery is read only to report it.
             plan = plan.then(Node::Limit(Some(Expr::literal(if kind == SubqueryKind::Exists { 1 } else { 2 }, Type::Int8)), None));
         }

@@ -61,7 +61,15 @@ impl Binder<'_> {
 
     /// Binds an optional clause that filters input rows.
     pub(super) fn condition(&mut self, expr: &Ast, clause: &'static str) -> Result<Option<Expr>> {
-        self.in_clause(Clause::Plain(clause), |binder| expr.given().map(|expr| binder.boolean(expr, clause)).transpose())
+        let Some(expr) = expr.given() else { return Ok(None) };
+        let condition = self.in_clause(Clause::Plain(clause), |binder| binder.boolean(expr, clause))?;
+        if condition.kind != ExprKind::And || !condition.side_effects().routines {
+            return Ok(Some(condition));
+        }
+        // PostgreSQL tests the cheap conditions first, so a routine does not run for the rows that those reject.
+        let mut conjuncts: Vec<_> = condition.conjuncts().into_iter().cloned().collect();
+        conjuncts.sort_by_key(|test| test.side_effects().routines);
+        Ok(Some(Expr::and(conjuncts)))
     }
 
     fn primary(&mut self, expr: &Ast) -> Result<Expr> {

@@ -11,7 +11,7 @@ use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
 use crate::objects::row_type;
 use crate::schema::{Table, TableKind};
-use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall};
+use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall, ctid};
 
 const SYSTEM_COLUMNS: [&str; 4] = ["xmin", "xmax", "cmin", "cmax"];
 
@@ -267,11 +267,8 @@ impl Binder<'_> {
                     return self.whole_row(reference, &reference.fields);
                 }
                 Err(error) => {
-                    return self
-                        .levels()
-                        .flat_map(Level::relations)
-                        .find_map(|relation| self.system_column(relation, name))
-                        .unwrap_or(Err(error));
+                    let mut relations = self.levels().flat_map(Level::relations);
+                    relations.find_map(|relation| self.system_column(relation, name)).unwrap_or(Err(error))?
                 }
                 found => found?,
             },
@@ -279,11 +276,9 @@ impl Binder<'_> {
                 let relation = self.qualified_relation(qualifier)?;
                 match find_item(&relation.columns, name)? {
                     Some(item) => item,
-                    None => {
-                        return self
-                            .system_column(relation, name)
-                            .unwrap_or_else(|| Err(undefined_column(name, format!("{}.{name}", relation.name))));
-                    }
+                    None => self
+                        .system_column(relation, name)
+                        .unwrap_or_else(|| Err(undefined_column(name, format!("{}.{name}", relation.name))))?,
                 }
             }
             parts => return self.whole_row(reference, &parts[..parts.len() - 1]),
@@ -292,16 +287,22 @@ impl Binder<'_> {
         Ok(self.read(item).expr)
     }
 
-    /// `tableoid`, or `ctid`, which is the storage key.
-    fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Expr>> {
+    /// `tableoid` or `ctid`.
+    fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Item>> {
         let (table, key) = (relation.table.as_ref()?, relation.key.map(|id| Expr::column(id, Type::Bytea)));
+        let mut source = None;
         let value = match (name, key) {
-            ("ctid", Some(key)) => Ok(key),
+            ("ctid", Some(key)) => {
+                // It depends on the row's values, so it needs the privilege to read them.
+                source = relation.columns.first().and_then(|column| column.source);
+                ctid::of_row(key, relation.columns.iter().map(|column| column.expr.clone()))
+            }
             ("tableoid", Some(key)) => typed_call("pg_row_table", vec![key], Type::Oid),
             ("tableoid", None) if matches!(table.kind, TableKind::System) => Ok(Expr::literal(table.oid, Type::Oid)),
             _ => return None,
         };
-        Some(reject(&[(self.notes.is_some(), "a system column in a stored definition")]).and(value))
+        let value = reject(&[(self.notes.is_some(), "a system column in a stored definition")]).and(value);
+        Some(value.map(|expr| Item { source, ..Item::new(name, expr) }))
     }
 
     pub(super) fn find_column(&self, name: &str) -> Result<Item> {

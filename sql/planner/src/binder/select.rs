@@ -202,6 +202,15 @@ impl Binder<'_> {
             expr.map(|expr| self.row_independent(expr, clause).and_then(|count| self.require(count, Type::Int8, clause))).transpose()
         };
         let (limit, offset) = (count(&query.limit_count, "LIMIT")?, count(&query.limit_offset, "OFFSET")?);
+        if offset.is_some() {
+            // The rows that are skipped have their side effects too.
+            let mut computed = Vec::new();
+            for item in items.iter_mut().filter(|item| item.expr.side_effects().any()) {
+                let column = self.describe(String::new(), &item.expr);
+                computed.push((column.id, std::mem::replace(&mut item.expr, column.expr())));
+            }
+            plan = plan.map(computed);
+        }
         if limit.is_some() || offset.is_some() {
             plan = plan.then(Node::Limit(limit, offset));
         }

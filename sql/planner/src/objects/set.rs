@@ -1,12 +1,13 @@
 //! The objects of one database, and the types that they define.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
 
 use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
-use crate::schema::{Column, Grants, Oid, Table};
+use crate::schema::{Column, Grants, Oid, Privilege, Table};
 
 /// A clone shares its memory with the original.
 #[derive(Clone, Default)]
@@ -78,6 +79,13 @@ impl Objects {
     pub fn options(&self, relation: Oid) -> &RelationOptions {
         static DEFAULT: LazyLock<RelationOptions> = LazyLock::new(RelationOptions::default);
         self.of_relation(relation).find_map(|object| object.options()).unwrap_or(&DEFAULT)
+    }
+
+    /// The privileges that the owner of a relation, schema or other object has given up.
+    pub fn revoked_from_owner(&self, oid: Oid) -> &BTreeSet<Privilege> {
+        static NONE: BTreeSet<Privilege> = BTreeSet::new();
+        let holder = self.get(oid).or_else(|| self.of_relation(oid).find(|object| object.options().is_some()));
+        holder.map_or(&NONE, |object| &object.revoked_from_owner)
     }
 
     pub fn index_options(&self, table: Oid, index: Oid) -> IndexOptions {

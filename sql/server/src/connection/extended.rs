@@ -171,7 +171,7 @@ impl Connection {
                 batch.iter().for_each(|row| portal.budget.release(row));
                 count += self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
             } else if let Some(mut source) = rest.take()
-                && let Some(batch) = source.next_batch().await?
+                && let Some(batch) = self.client.session.next_suspended_batch(&mut source).await?
             {
                 batch.iter().try_for_each(|row| portal.budget.charge(row))?;
                 (*rows, *rest) = (batch.into(), Some(source));

@@ -40,6 +40,14 @@ impl Transaction {
         }
     }
 
+    /// Starts a nested statement at the snapshot of one of this transaction's [readers](Self::reader), to lock the rows that it has found.
+    pub fn nest_at(&self, reader: &Transaction) -> Nested {
+        let snapshot = reader.state().snapshot;
+        let nested = self.nest(true);
+        self.state().snapshot = snapshot;
+        nested
+    }
+
     /// Marks the point after which [`Transaction::release_locks`] releases.
     pub fn lock_mark(&self) -> u64 {
         let mut state = self.state();

@@ -3,6 +3,7 @@
 use super::{Isolation, Transaction};
 use crate::store::TIMESTAMP_MIN;
 use crate::{Database, KeyRange, Place, View};
+use bytes::Bytes;
 use sql_types::Result;
 
 #[doc(hidden)]
@@ -20,6 +21,12 @@ impl Transaction {
         (state.writes, state.empty_ranges) = (own.writes.copy_published(), own.empty_ranges.clone());
         drop(state);
         Ok(reader)
+    }
+
+    /// About how much memory a [`Transaction::reader`] takes. It shares the keys and values themselves.
+    pub fn reader_bytes(&self) -> usize {
+        let keys: usize = self.state().writes.layers(View::Statement).map(|writes| writes.len()).sum();
+        keys * size_of::<(Bytes, Option<Bytes>)>()
     }
 
     /// The statement's timestamp and catalog version for [`Database::reader_at`], if it has a timestamp. Counts as a read of `ranges`.

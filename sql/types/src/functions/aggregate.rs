@@ -233,6 +233,8 @@ pub(super) fn register(r: &mut Registry) {
         "(T) T for int2 int4 int8 float4 float8 numeric text bpchar date time timestamp timestamptz interval oid inet citext",
         "(anyenum) anyenum",
         "(anyarray) anyarray ordered",
+        // For `ctid`. PostgreSQL has this overload from version 18.
+        "(bytea) bytea",
     ] {
         // Of equal values, such as 1.0 and 1.00, the last is returned.
         r.add_named("min", signature, reduce(|c| Ok(c.args.iter().rev().min().cloned().into()), first));

@@ -36,7 +36,9 @@ pub(super) fn register(r: &mut Registry) {
         Ok(Datum::Bytea((0..c.int(0)?).map(|_| rand::random()).collect()))
     });
     r.scalar("gen_salt(text, int4?) text volatile in:pgcrypto", |c| {
-        ensure!(c.text(0)? == "bf", FEATURE_NOT_SUPPORTED, "a salt type other than bf is not supported");
+        if c.text(0)? != "bf" {
+            return Err(Error::unsupported("a salt type other than bf"));
+        }
         let cost = check_cost(c.optional_int(1).unwrap_or(6))?;
         Ok(format!("$2a${cost:02}${}", SALT.encode(rand::random::<[u8; 16]>())).into())
     });

@@ -17,15 +17,15 @@ pub(super) fn register(r: &mut Registry) {
         outcome(c, like(c, &c.text(0)?.to_ascii_lowercase(), &c.text(1)?.to_ascii_lowercase())?)
     });
     r.scalar("~ !~(T, text) bool for text bpchar name; regexp_like(text, text, text?) bool", |c| {
-        outcome(c, single(c)?.is_match(c.text(0)?))
+        outcome(c, single(c)?.is_match(c.text(0)?, c.env)?)
     });
-    r.scalar("~* !~*(T, text) bool for text bpchar name", |c| outcome(c, Regex::cached(c.text(1)?, "i")?.is_match(c.text(0)?)));
+    r.scalar("~* !~*(T, text) bool for text bpchar name", |c| outcome(c, Regex::cached(c.text(1)?, "i")?.is_match(c.text(0)?, c.env)?));
     r.scalar("~~ !~~ ~~* !~~*(citext, T) bool for citext text", |c| {
         let [text, pattern] = [0, 1].map(|index| c.output(index).unwrap_or_default().to_ascii_lowercase());
         outcome(c, like(c, &text, &pattern)?)
     });
     r.scalar("~ !~ ~* !~*(citext, T) bool for citext text", |c| {
-        outcome(c, Regex::cached(&c.output(1).unwrap_or_default(), "i")?.is_match(c.args[0].as_citext().unwrap_or_default()))
+        outcome(c, Regex::cached(&c.output(1).unwrap_or_default(), "i")?.is_match(c.args[0].as_citext().unwrap_or_default(), c.env)?)
     });
     r.scalar("like_escape(text, text) text", like_escape);
     r.scalar("similar_to_escape(text, text?) text", similar_to_regex);
@@ -110,7 +110,9 @@ fn similar_to_regex(c: &Call) -> Result<Datum> {
     while let Some(next) = chars.next() {
         match next {
             _ if Some(next) == escape => {
-                ensure!(!chars.as_str().starts_with('"'), FEATURE_NOT_SUPPORTED, "a capture marker in SIMILAR TO is not supported");
+                if chars.as_str().starts_with('"') {
+                    return Err(crate::Error::unsupported("a capture marker in SIMILAR TO"));
+                }
                 out.extend(chars.next().into_iter().flat_map(|escaped| ['\\', escaped]));
             }
             '\\' => out.push_str("\\\\"),

@@ -1,7 +1,7 @@
 //! PostgreSQL's regular expressions, translated for `regex-automata`, which searches in linear time.
 //!
 //! PostgreSQL picks the longest match, while the library picks the first alternative that matches. So the library only finds where a
-//! match starts, and `submatch` does the rest.
+//! match starts, and `submatch` does the rest. A pattern with lookahead or lookbehind goes to `lookaround` instead.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -11,6 +11,7 @@ use std::str::Chars;
 
 use regex_automata::{Input, meta};
 
+use super::lookaround::{Lookaround, OPENERS};
 use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
 use crate::{Env, Error, Result};
@@ -28,8 +29,25 @@ pub(super) struct Regex {
     pattern: String,
     flags: String,
     translation: Translation,
-    first: meta::Regex,
+    matcher: Matcher,
     submatcher: OnceCell<Result<Submatcher>>,
+}
+
+enum Matcher {
+    Library(meta::Regex),
+    /// Only tells whether there is a match.
+    Lookaround(Lookaround),
+}
+
+impl Matcher {
+    fn new(translation: &Translation) -> Result<Self> {
+        if translation.tokens.iter().any(|token| OPENERS.contains(&token.as_str())) {
+            return Lookaround::new(translation.mode(), &translation.tokens).map(Self::Lookaround);
+        }
+        let regex = translation.compile()?;
+        ensure!(regex.captures_len() <= MAX_GROUPS + 1, PROGRAM_LIMIT_EXCEEDED, "regular expression has more than {MAX_GROUPS} groups");
+        Ok(Self::Library(regex))
+    }
 }
 
 pub(super) fn invalid(reason: impl Display) -> Error {
@@ -51,29 +69,35 @@ impl Regex {
                 return Ok(regex.clone());
             }
             let translation = Translation::new(pattern, flags)?;
-            let first = translation.compile()?;
-            ensure!(first.captures_len() <= MAX_GROUPS + 1, PROGRAM_LIMIT_EXCEEDED, "regular expression has more than {MAX_GROUPS} groups");
+            let matcher = Matcher::new(&translation)?;
             cache.truncate(CACHED_PER_THREAD - 1);
             cache.push_front(Rc::new(Regex {
                 pattern: pattern.into(),
                 flags: flags.into(),
                 translation,
-                first,
+                matcher,
                 submatcher: OnceCell::new(),
             }));
             Ok(cache[0].clone())
         })
     }
 
-    pub(super) fn is_match(&self, text: &str) -> bool {
-        self.first.is_match(text)
+    pub(super) fn is_match(&self, text: &str, env: &dyn Env) -> Result<bool> {
+        match &self.matcher {
+            Matcher::Library(regex) => Ok(regex.is_match(text)),
+            Matcher::Lookaround(regex) => regex.is_match(text, env),
+        }
     }
 
     /// The first match, or all of them with the `g` flag.
     pub(super) fn matches(&self, text: &str, env: &dyn Env) -> impl Iterator<Item = Result<Captures>> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
-            let start = self.first.search(&Input::new(text).range(next.take()?..))?.start();
+            let from = next.take()?;
+            let Matcher::Library(regex) = &self.matcher else {
+                return Some(Err(Error::unsupported("extracting, counting or replacing the matches of a pattern with lookaround")));
+            };
+            let start = regex.search(&Input::new(text).range(from..))?.start();
             let found = self.captures(text, start, env);
             if let Ok([Some(span), ..]) = found.as_deref()
                 && self.flags.contains('g')
@@ -144,7 +168,8 @@ impl Translation {
             '\\' => self.escape(chars)?,
             '[' => self.bracket(chars)?,
             '(' if eat(chars, "?:") => "(?:".into(),
-            '(' if eat(chars, "?") => return Err(unsupported("lookaround")),
+            '(' if let Some(opener) = OPENERS.iter().find(|opener| eat(chars, &opener[1..])) => (*opener).into(),
+            '(' if eat(chars, "?") => return Err(unsupported("this use of (?")),
             '*' | '+' | '?' => self.quantifier(next.into(), chars)?,
             '{' if chars.as_str().starts_with(|c: char| c.is_ascii_digit()) => {
                 let (bounds, rest) = chars.as_str().split_once('}').ok_or_else(|| invalid("braces {} not balanced"))?;

@@ -163,6 +163,8 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::string::register(&mut registry);
     super::system::register(&mut registry);
     super::template::register(&mut registry);
+    super::citext::register(&mut registry);
+    super::ctid::register(&mut registry);
     registry
 });
 

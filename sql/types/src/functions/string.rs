@@ -226,7 +226,9 @@ fn format(c: &Call) -> Result<Datum> {
 }
 
 fn require_utf8(encoding: &str) -> Result<()> {
-    ensure!(encoding.replace('-', "").eq_ignore_ascii_case("utf8"), FEATURE_NOT_SUPPORTED, "encoding {encoding} is not supported");
+    if !encoding.replace('-', "").eq_ignore_ascii_case("utf8") {
+        return Err(Error::unsupported(format_args!("encoding {encoding}")));
+    }
     Ok(())
 }
 

@@ -26,7 +26,7 @@ impl Configuration {
         let bare = name.to_ascii_lowercase().replace('"', "");
         let found = Self::ALL.iter().find(|known| known.2 == bare.trim_start_matches("pg_catalog."));
         found.map(|known| known.1).ok_or_else(|| {
-            error!(FEATURE_NOT_SUPPORTED, "text search configuration \"{name}\" is not supported").with_hint("Use simple or english.")
+            crate::Error::unsupported(format_args!("text search configuration \"{name}\"")).with_hint("Use simple or english.")
         })
     }
 
