@@ -36,7 +36,7 @@ CALLING_QUERIES = [
     "SELECT id FROM job WHERE (SELECT {effect})",
     "SELECT id FROM job WHERE {effect} UNION ALL SELECT id FROM job WHERE {effect}",
     "SELECT id FROM generate_series(0, 1) n, LATERAL (SELECT id FROM job WHERE id + n < 9 AND {effect}) found",
-    "SELECT id FROM generate_series(0, 3) n LEFT JOIN LATERAL (SELECT id FROM job WHERE id <= n AND {effect}) found ON true",
+    "SELECT id FROM generate_series(0, 3) n LEFT JOIN LATERAL (SELECT id FROM job WHERE id <= n AND {effect} OFFSET 0) found ON true",
     "WITH RECURSIVE chain (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM chain WHERE id < 70 AND {effect}) SELECT id FROM chain",
 ]
 LOCKING_QUERIES = [
