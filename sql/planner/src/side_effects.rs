@@ -1,6 +1,6 @@
 //! Finds the calls and row locks for which it matters how often, and in which order, they are evaluated.
 //!
-//! This is narrower than volatility. Nothing can tell that `random()` ran for a whole batch, so it has no side effect.
+//! This is narrower than volatility. No client can observe that `random()` ran for a whole batch, so it has no side effect.
 
 use std::ops::BitOr;
 

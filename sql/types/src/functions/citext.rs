@@ -34,7 +34,7 @@ fn split_part(c: &Call) -> Result<Datum> {
     Ok(position.and_then(|position| parts.as_array()?.get(position)).cloned().into())
 }
 
-/// The arguments as `text`, ending with flags that ignore case unless the caller's say otherwise.
+/// The arguments as `text`, ending with flags that ignore case unless the caller passed `c`.
 fn pattern_arguments(c: &Call) -> Vec<Datum> {
     let flags_position = if c.function.name == "regexp_replace" { 3 } else { 2 };
     let flags = c.optional_text(flags_position).unwrap_or("");

@@ -35,7 +35,7 @@ pub(super) struct Regex {
 
 enum Matcher {
     Library(meta::Regex),
-    /// Only tells whether there is a match.
+    /// Only tests whether there is a match.
     Lookaround(Lookaround),
 }
 
