@@ -22,7 +22,7 @@ from judge.sql import Connection, Postgres, SqlServer, outcome
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
 # The fixtures of each storage format, with the suffix of their scripts.
-FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3"}
+FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "2_owners": "_v2_owners", "3": "_v3"}
 QUICK = "--quick" in sys.argv
 # The OIDs of the types that are not built in differ between servers.
 USER_TYPES = 10_000
@@ -245,6 +245,7 @@ class Tables(unittest.TestCase):
 
 def record(archive: str) -> None:
     with SqlServer() as server:
+        add_user(server)
         contents = f"{FIXTURE}/contents{FORMATS[Path(archive).name.removeprefix('v').removesuffix('.tar.xz')]}.sql"
         server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", contents)
         server.engine.stop()
