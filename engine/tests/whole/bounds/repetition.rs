@@ -144,8 +144,11 @@ fn a_json_write_is_admitted_by_all_its_copies() {
                 let line = format!("{write} {value}");
                 assert!(is_error(&call(&mut world, &mut client, &line), "OOM"), "{cores} cores, {limit}: {write}");
                 world.ask(&mut client, "MULTI");
-                call(&mut world, &mut client, &line);
-                assert!(world.ask(&mut client, "EXEC").to_string().contains("OOM"), "{cores} cores, {limit}: {write} in MULTI");
+                // Depending on the limit and on the document's core, it is refused when queued, at `EXEC`, or when it runs.
+                let queued = call(&mut world, &mut client, &line);
+                let executed = world.ask(&mut client, "EXEC");
+                let replies = format!("{queued} {executed}");
+                assert!(replies.contains("OOM"), "{cores} cores, {limit}: {write} in MULTI: {replies}");
             }
             assert_eq!(world.ask(&mut client, "JSON.GET k").text(), document);
             // Only the matches that receive a copy count.
