@@ -24,8 +24,6 @@ TAGS_LEFT_OUT = ["-needs:repl", "-slow", "-large-memory"]
 
 # These wait for ever for what a server that pauses who does not read never does: the units would not end.
 NEVER_ENDING = ["client evicted due to output buf", "/client total memory grows during .*"]
-# These fill client buffers until a key is evicted, which buffers never cause.
-NEVER_ENDING += ["/^eviction due to .*, client eviction: false"]
 
 # Left out on the reference too, so they do not count.
 LEFT_OUT = [
