@@ -9,7 +9,6 @@ use crate::key::{Db, PartitionId};
 use crate::modified_keys::Fate;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
-use crate::storage::record::Record;
 use std::sync::Arc;
 
 /// Table entries visited per step of a search. Each is a cache miss, so a step takes about 0.1 ms.
@@ -72,7 +71,7 @@ impl Shard {
             let next_hash = table.visit_range(first_hash, &mut |entry| {
                 visits += 1;
                 let record = self.raw_record(entry.handle);
-                if Stub::of(record).is_some_and(|stub| log.is_damaged(stub.id)) && self.policy_allows_eviction(db, record) {
+                if Stub::of(record).is_some_and(|stub| log.is_damaged(stub.id)) && self.is_evictable(db, record) {
                     damaged.push(record.key().to_vec());
                 }
             });
@@ -94,7 +93,7 @@ impl Shard {
         let record = self.raw_record(handle);
         let stub = Stub::of(record).expect("the caller checked the tag");
         let Some(log) = &cold.damage_log else { return false };
-        if cold.copies.get(stub.id).is_some() || !self.policy_allows_eviction(db, record) {
+        if cold.copies.get(stub.id).is_some() || !self.is_evictable(db, record) {
             return false;
         }
         if let Some(value) = log.try_read(stub.id) {
@@ -104,11 +103,6 @@ impl Shard {
         }
         let key = record.key().to_vec();
         self.evict_damaged(db, partition, &key, now)
-    }
-
-    fn policy_allows_eviction(&self, db: Db, record: Record<'_>) -> bool {
-        let eviction = self.eviction_of(db);
-        eviction != Eviction::NoEviction && (record.deadline().is_some() || !eviction.spares_lasting())
     }
 
     /// Returns `false` if a region link or a sink still needs the key.

@@ -243,7 +243,7 @@ impl Shard {
 
     /// Whether the policy of the record's database allows evicting it.
     #[inline(always)]
-    fn is_evictable(&self, db: Db, record: Record<'_>) -> bool {
+    pub(crate) fn is_evictable(&self, db: Db, record: Record<'_>) -> bool {
         let eviction = self.eviction_of(db);
         eviction != Eviction::NoEviction && (record.deadline().is_some() || !eviction.spares_lasting())
     }
