@@ -79,7 +79,7 @@ def version_1_is_upgraded(root: Path) -> None:
     with serve(directory, 2) as server:
         run(server, "SET k v; SAVE")
     written = {path: data[VERSION_OFFSET] for path, data in data_files(directory).items() if data != before.get(path)}
-    assert written.pop(directory / "node") == 4 and set(written.values()) == {3}, written
+    assert written.pop(directory / "node") == 6 and set(written.values()) == {3}, written
 
 
 def a_later_version_is_refused(root: Path) -> None:

@@ -25,10 +25,10 @@ impl<'a> SharedDefinitions<'a> {
     }
 
     /// On a leader, selects the initial level if the replica set is new. A new group instead copies the first group's level.
-    pub(super) fn choose_first_level(&self, stored: &Records, joins_cluster: bool, spills: bool) {
+    pub(super) fn choose_first_level(&self, stored: &Records, joins_cluster: bool) {
         if self.raft.is_some() && !joins_cluster && !replicated::has_had_leader(stored) {
-            self.records.lock().level = Some(FeatureLevel::initial(spills));
-            self.shared_level().set(FeatureLevel::initial(spills));
+            self.records.lock().level = Some(FeatureLevel::LATEST);
+            self.shared_level().set(FeatureLevel::LATEST);
         }
     }
 }

@@ -60,11 +60,7 @@ impl Context<'_> {
             return true;
         }
         if self.has_shard && !self.is_demoting {
-            self.shared.choose_first_level(
-                self.state.shard.system_records(),
-                self.state.settings.joins_cluster(),
-                self.state.shard.spills(),
-            );
+            self.shared.choose_first_level(self.state.shard.system_records(), self.state.settings.joins_cluster());
         }
         let (current, now) = (self.shared.current(self.state.settings), self.now_ms);
         let mut state = self.shared.records.lock();

@@ -17,15 +17,12 @@ impl FeatureLevel {
     pub const V4: FeatureLevel = FeatureLevel(4);
     /// Adds incremental snapshots, which only servers with `disk-limit` write.
     pub const V5: FeatureLevel = FeatureLevel(5);
+    /// The formats of 0.3.0.
+    pub const V6: FeatureLevel = FeatureLevel(6);
     /// The lowest level at which this build can run.
     pub const OLDEST: FeatureLevel = FeatureLevel::V3;
-    /// The highest.
-    pub const LATEST: FeatureLevel = FeatureLevel::V5;
-
-    /// The level of a standalone directory or a new cluster: the lowest that has everything its server uses.
-    pub fn initial(spills: bool) -> FeatureLevel {
-        if spills { FeatureLevel::V5 } else { FeatureLevel::V4 }
-    }
+    /// The highest, which standalone servers and new clusters use.
+    pub const LATEST: FeatureLevel = FeatureLevel::V6;
 
     /// Refuses `feature` unless this level, the one in use, is at least `needed`.
     pub fn require(self, needed: FeatureLevel, feature: &str) -> Result<()> {

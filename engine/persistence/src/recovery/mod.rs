@@ -173,9 +173,9 @@ impl Start {
     async fn recover(mut self) -> Result<Recovered, Failed> {
         let loading = self.server.recovery();
         if self.is_first() {
-            let (spills, settings) = self.ctx.with_shard(|state| (state.shard.spills(), state.settings.clone())).await;
+            let settings = self.ctx.with_shard(|state| state.settings.clone()).await;
             self.disk_limit_text = config::disk_limit::file_text(&settings);
-            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::initial(spills) };
+            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
             let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
             if !self.server.is_member() {
                 self.refuse_member_directory().await?;
