@@ -19,7 +19,7 @@ impl Secret {
     /// Reads the first line of a file.
     ///
     /// # Errors
-    /// If the file is unreadable or a PEM file, or the line is empty.
+    /// If the file is unreadable or the line is empty.
     pub fn read(path: &Path) -> Result<Secret, String> {
         let text = Zeroizing::new(fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?);
         let text = strip_bom(&text).map_err(|reason| format!("{}: {reason}", path.display()))?;
@@ -27,10 +27,6 @@ impl Secret {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if line.is_empty() {
             return Err(format!("{}: the first line, which is the password, is empty", path.display()));
-        }
-        // Anyone could guess that line. Binary data is accepted, because it may be a random secret.
-        if line.starts_with(b"-----BEGIN ") {
-            return Err(format!("{}: this is a PEM file; the first line must be the password", path.display()));
         }
         Ok(Secret::new(line))
     }

@@ -15,6 +15,7 @@ mod error;
 pub mod gateway_socket;
 pub mod keyring;
 pub mod namespaces;
+mod password_file;
 pub mod protection;
 pub mod redis_conf;
 pub mod replica_set;

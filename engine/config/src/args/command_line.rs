@@ -1,10 +1,11 @@
 //! The server's command line, including the forms of `redis-server`: a positional file and `--directive value...`.
 
 use super::{ConfigError, ConfigSources, ServerConfig, ServerOptions, known_names, otel, warnings};
+use crate::password_file;
 use crate::redis_conf::directives::canonical_name;
 use crate::redis_conf::quote;
 use crate::replica_set::options::PeerFlags;
-use crate::settings::{Secret, Settings};
+use crate::settings::Settings;
 use clap::{Args, Command};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -134,7 +135,7 @@ impl ServerArgs {
         self.options.apply(&mut settings, &sources)?;
         if let Some(path) = &self.options.requirepass_file {
             // The file may exist only during startup.
-            settings.password = Secret::read(path).ok().or_else(|| running.said_passwords.own.clone());
+            settings.password = password_file::read(path).ok().or_else(|| running.said_passwords.own.clone());
         }
         settings.said_passwords.own.clone_from(&settings.password);
         if self.options.aclfile.is_none() {

@@ -20,8 +20,9 @@ use crate::archive::{ArchiveConfig, ArchiveOptions};
 use crate::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
 use crate::keyring::Keyring;
 use crate::namespaces::file;
+use crate::password_file;
 use crate::replica_set::{ReplicaSetConfig, cluster_port_offset};
-use crate::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, parse_bytes, read_keys};
+use crate::settings::{ConfiguredPasswords, Settings, addresses, bind_word, parse_bytes, read_keys};
 use auth::Users;
 use base::slot_map::CORE_COUNT_MAX;
 use clap::{Args, ValueEnum};
@@ -332,10 +333,10 @@ impl ServerOptions {
         self.apply(&mut settings, sources)?;
         settings.config_file = self.config.clone().map(|path| fs::canonicalize(&path).unwrap_or(path));
         if let Some(path) = &self.requirepass_file {
-            settings.password = Some(Secret::read(path).map_err(ConfigError::Credentials)?);
+            settings.password = Some(password_file::read(path)?);
         }
         if let Some(path) = &self.masterauth_file {
-            settings.origin_password = Some(Secret::read(path).map_err(ConfigError::Credentials)?);
+            settings.origin_password = Some(password_file::read(path)?);
         }
         self.load_users(&mut settings)?;
         self.load_keys(&mut settings, std::env::var_os(KEY_VARIABLE))?;

@@ -6,7 +6,7 @@ mod region;
 mod tls;
 pub mod topology;
 
-use super::settings::{Secret, Settings, addresses};
+use super::settings::{Settings, addresses};
 use super::{ConfigError, SettingError, text_file};
 use crate::replica_set::group_name::{DEFAULT_NAME, check_name};
 use crate::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
@@ -227,7 +227,7 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
 fn load_credentials(settings: &Settings, raft: &mut replication::Config) -> Result<(), ConfigError> {
     let path = |name| Some(settings.peer_option(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     if let Some(path) = path("peer-secret-file") {
-        raft.secret = Some(Secret::read(&path).map_err(ConfigError::Credentials)?.bytes().to_vec());
+        raft.secret = Some(crate::password_file::read(&path)?.bytes().to_vec());
     }
     match ["peer-tls-cert-file", "peer-tls-key-file", "peer-tls-ca-cert-file"].map(path) {
         [None, None, None] => {}

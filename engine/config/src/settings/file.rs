@@ -125,7 +125,7 @@ impl Settings {
     fn is_stored(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
         let in_file = || {
             let path = self.fixed.get(format!("{name}-file").as_str()).filter(|path| !path.is_empty())?;
-            Secret::read(Path::new(path)).ok()
+            crate::password_file::read(Path::new(path)).ok()
         };
         password == at_start || (password.is_some() && password == in_file().as_ref())
     }
