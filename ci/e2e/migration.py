@@ -119,6 +119,15 @@ def case_aof(ours: Server) -> None:
             same(reference, ours)
 
 
+def case_utf16_password(ours: Server) -> None:
+    path = Path(ours.folder.name, "password")
+    path.write_text("secret", encoding="utf-16")
+    for command in (f"status -p {ours.port} --password-file", f"bench -p {ours.port} --password-file",
+                    f"export jsonl {path}.jsonl --from {url(ours)} --from-password-file"):
+        done = subprocess.run([PROGRAM, *command.split(), path], capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode != 0 and "the file is UTF-16" in done.stderr, done
+
+
 def case_retention(_: Server) -> None:
     """A retention rule must not turn a suspended expiry time into a longer life."""
     with Server([PROGRAM, "server"]) as ours:
@@ -372,6 +381,6 @@ def case_text(ours: Server) -> None:
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
              case_text, case_retention, case_lagging_replica, case_unloadable, case_before_redis_7, case_high_databases,
-             case_lua_server_object, case_cluster_source]
+             case_lua_server_object, case_cluster_source, case_utf16_password]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

@@ -22,6 +22,16 @@ pub use stream::{Connector, Endpoint, Stream};
 pub use tls::{TlsConfig, TlsError, TlsOptions};
 pub use url::{DEFAULT_PORT, Url, UrlError};
 
+/// Reads a file for [`password_in`]. UTF-16 is refused, because the login would fail without naming the cause.
+#[doc(hidden)]
+pub fn read_password_file(path: &std::path::Path) -> std::io::Result<Vec<u8>> {
+    let file = std::fs::read(path)?;
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = file[..] {
+        return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, "the file is UTF-16; save it as UTF-8"));
+    }
+    Ok(file)
+}
+
 /// Extracts the password from a password file: its first line, without a byte-order mark. Returns `None` if that is empty.
 pub fn password_in(file: &[u8]) -> Option<&[u8]> {
     let line = without_bom(file).split(|byte| *byte == b'\n').next()?;

@@ -163,7 +163,8 @@ fn handshake(load: &Load, url: Url) -> Result<Handshake, String> {
     let password = match &load.password_file {
         None => url.password,
         Some(path) => {
-            let text = std::fs::read(path).map_err(|error| format!("cannot read --password-file {}: {error}", path.display()))?;
+            let text =
+                client::read_password_file(path).map_err(|error| format!("cannot read --password-file {}: {error}", path.display()))?;
             Some(client::password_in(&text).ok_or_else(|| format!("--password-file {} is empty", path.display()))?.to_vec())
         }
     };

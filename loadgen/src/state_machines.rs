@@ -89,7 +89,8 @@ impl Machines {
     fn connect(&self) -> Result<Vec<Connection>> {
         Endpoint::resolve(&self.host, self.port)?.check_private(self.i_own_target)?;
         let (endpoint, tls) = (client::Endpoint::Tcp { host: self.host.clone(), port: self.port }, self.tls.resolve(false)?);
-        let token = self.token_file.as_ref().map(std::fs::read).transpose().map_err(|error| format!("--token-file: {error}"))?;
+        let token =
+            self.token_file.as_deref().map(client::read_password_file).transpose().map_err(|error| format!("--token-file: {error}"))?;
         let open =
             || Connection::open(Connector::new(TIMEOUT, tls.as_ref()).connect(&endpoint)?, token.as_deref().and_then(client::password_in));
         (0..self.connections).map(|_| open().map_err(|error| format!("cannot connect to {endpoint}: {error}").into())).collect()

@@ -233,6 +233,10 @@ pub(crate) struct Header<'a> {
 }
 
 pub(crate) fn parse_header(code: &[u8]) -> Result<Header<'_>, String> {
+    // Skipping the mark would store a library that Redis replicas cannot load.
+    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = code {
+        return Err("Missing library metadata: the code starts with a byte-order mark; save it as UTF-8 without one".to_string());
+    }
     let invalid = |_| "Invalid library metadata".to_string();
     let Line { words, bytes } = shebang::split(code).ok_or("Missing library metadata")?.map_err(invalid)?;
     let (mut name, mut options, is_wasm) = (None, Vec::new(), Library::is_wasm(code));

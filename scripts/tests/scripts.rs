@@ -211,6 +211,7 @@ fn libraries_are_loaded_called_and_replaced() {
     assert_eq!((function.description(), function.flags().names().collect::<Vec<_>>()), (Some(&b"fails"[..]), vec!["no-writes"]));
     let cases: [(&str, &str); 13] = [
         ("return 1", "Missing library metadata"),
+        ("\u{feff}#!lua name=a\n", "Missing library metadata: the code starts with a byte-order mark; save it as UTF-8 without one"),
         ("#!lua name=x", "Invalid library metadata"),
         ("#!lua\n", "Library name was not given"),
         ("#!js name=x\n", "Engine 'js' not found"),

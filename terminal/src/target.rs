@@ -3,7 +3,6 @@
 use crate::ToolError;
 use clap::{ArgAction, Args};
 use client::{Endpoint, TlsConfig, TlsOptions, Url};
-use std::fs;
 use std::path::PathBuf;
 
 const SERVER: &str = "Server";
@@ -88,7 +87,7 @@ impl TargetOptions {
             return crate::cli::ask_password().map(Some);
         }
         let Some(path) = &self.password_file else { return Ok(self.pass.clone().map(String::into_bytes)) };
-        let text = fs::read(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
+        let text = client::read_password_file(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
         let empty = || ToolError::Usage(format!("{}: the password (first line) is empty", path.display()));
         Ok(Some(client::password_in(&text).ok_or_else(empty)?.to_vec()))
     }

@@ -5,7 +5,6 @@
 use super::UpstreamError;
 use client::{DEFAULT_PORT, TlsConfig, TlsOptions};
 use std::fmt;
-use std::fs;
 use std::path::Path;
 
 /// A server address and optional username.
@@ -75,7 +74,9 @@ impl Password {
     /// Reads the first line of `file`, or of the environment variable if there is no file.
     pub fn find(file: Option<&Path>, variable: &str) -> Result<Option<Password>, UpstreamError> {
         let text = match (file, std::env::var_os(variable)) {
-            (Some(path), _) => fs::read(path).map_err(UpstreamError::step(format_args!("cannot read {}", path.display())))?,
+            (Some(path), _) => {
+                client::read_password_file(path).map_err(UpstreamError::step(format_args!("cannot read {}", path.display())))?
+            }
             (None, Some(text)) => text.into_encoded_bytes(),
             (None, None) => return Ok(None),
         };

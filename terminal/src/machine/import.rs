@@ -109,7 +109,12 @@ pub(super) fn run(options: Import, server: &mut Server) -> Result<(), ToolError>
 
 impl Import {
     fn connect(&self) -> Result<rcp::Connection, ToolError> {
-        let token = self.source_token_file.as_ref().map(std::fs::read).transpose().map_err(ToolError::step("--source-token-file"))?;
+        let token = self
+            .source_token_file
+            .as_deref()
+            .map(client::read_password_file)
+            .transpose()
+            .map_err(ToolError::step("--source-token-file"))?;
         let tls = TlsOptions {
             tls: self.source_tls,
             cacert: self.source_cacert.clone(),
