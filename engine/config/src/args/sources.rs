@@ -33,6 +33,8 @@ const NO_SETTINGS: &[&str] = &[
 pub struct ConfigSources {
     entries: BTreeMap<String, Entry>,
     has_redis_conf: bool,
+    /// The configuration file, if it has no settings.
+    pub(super) empty_file: Option<PathBuf>,
 }
 
 /// The value of a setting from the source with the highest precedence.
@@ -124,6 +126,7 @@ impl ConfigSources {
             None => ConfigSources::default(),
             Some(path) => ConfigSources::of(path, &text_file::read(path)?)?,
         };
+        sources.empty_file = file.filter(|_| sources.entries.is_empty()).map(Path::to_owned);
         for (name, value) in environment {
             let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
             let Some(setting) = name.strip_prefix(PREFIX).filter(|setting| !NO_SETTINGS.contains(setting)) else { continue };

@@ -10,6 +10,9 @@ use std::path::PathBuf;
 
 pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<String> {
     let mut warnings = crate::replica_set::warnings(settings);
+    if let Some(path) = &sources.empty_file {
+        warnings.push(format!("{} has no settings", path.display()));
+    }
     let ignored: BTreeSet<&str> = without_effect().filter(|name| sources.get(name).is_some()).collect();
     if !ignored.is_empty() {
         warnings.push(format!("these Redis directives have no effect: {}", Vec::from_iter(ignored).join(", ")));

@@ -160,6 +160,16 @@ fn rewrite_changes_only_what_differs() {
 }
 
 #[test]
+fn a_file_without_settings_causes_a_warning() {
+    let sandbox = Sandbox::new("empty");
+    for (text, is_empty) in [("", true), ("<html></html>", true), ("timeout = 5", false)] {
+        sandbox.write("config", text);
+        let warnings = sandbox.load("--config $DIR/config --timeout 7").unwrap().warnings;
+        assert_eq!(warnings.iter().any(|warning| warning.ends_with("config has no settings")), is_empty, "{text}");
+    }
+}
+
+#[test]
 fn files_are_read_as_editors_save_them() {
     let sandbox = Sandbox::new("editors");
     for (name, text) in [("c.YAML", "timeout: 5"), ("c.Json", "{\"timeout\": 5}"), ("c.TOML", "timeout = 5")] {
