@@ -80,7 +80,13 @@ def snapshot_only(root: Path) -> None:
 
 
 def hot_restart_saves(root: Path) -> None:
-    with serve(root, *SNAPSHOT_ONLY) as (server, client):
+    check_hot_restart(root / "snapshots", *SNAPSHOT_ONLY)
+    check_hot_restart(root / "no-snapshots", "--durability", "none", "--set", "snapshot-interval-s=0")
+    check_hot_restart(root / "one-cache", "--durability", "batch 0=none")
+
+
+def check_hot_restart(directory: Path, *flags: str) -> None:
+    with serve(directory, *flags) as (server, client):
         client.call("MSET", "a", "1", "b", "2")
         os.kill(server.pid, signal.SIGUSR2)
         deadline = time.monotonic() + 60

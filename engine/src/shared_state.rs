@@ -258,7 +258,10 @@ impl SharedState {
 
     /// Starts the final snapshot, if stopping without one would lose data.
     pub fn save_if_needed(&self, settings: &Settings, after: AfterSave) -> Option<SaveOutcome> {
-        (self.loading.is_over() && FinalSave::is_needed(settings, &self.snapshots)).then(|| self.final_save.request(after))
+        // A hot restart hands over all data, including the caches that a shutdown would not save.
+        let hands_over_unlogged = after == AfterSave::StayPaused && settings.dir.is_some() && !settings.ladder().logs_all();
+        let is_needed = hands_over_unlogged || FinalSave::is_needed(settings, &self.snapshots);
+        (self.loading.is_over() && is_needed).then(|| self.final_save.request(after))
     }
 
     /// Whether the server is draining or stopping.
