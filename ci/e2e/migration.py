@@ -119,6 +119,22 @@ def case_aof(ours: Server) -> None:
             same(reference, ours)
 
 
+def case_redis_cli_rdb(ours: Server) -> None:
+    """The file has the field TTLs, also of a hash that is sent in several parts."""
+    names = [f"f{number}" for number in range(2000)]
+    pairs = " ".join(f"{name} {'v' * 100}" for name in names)
+    run(ours, f"FLUSHALL; HSET timed a 1 b 2; HPEXPIREAT timed {LATER} FIELDS 1 a")
+    run(ours, f"HSET timed-large {pairs}; HPEXPIREAT timed-large {LATER} FIELDS 1000 {' '.join(names[::2])}")
+    reference = peer("redis-8.8")
+    path = Path(reference.folder.name, "dump.rdb")
+    subprocess.run(["redis-cli", "-p", str(ours.port), "--rdb", path], capture_output=True, timeout=60, check=True)
+    with reference:
+        same(ours, reference)
+        run(ours, "FLUSHALL")
+        tool("import", path, "--to", url(ours))
+        same(reference, ours)
+
+
 def case_utf16_password(ours: Server) -> None:
     path = Path(ours.folder.name, "password")
     path.write_text("secret", encoding="utf-16")
@@ -381,6 +397,6 @@ def case_text(ours: Server) -> None:
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
              case_text, case_retention, case_lagging_replica, case_unloadable, case_before_redis_7, case_high_databases,
-             case_lua_server_object, case_cluster_source, case_utf16_password]
+             case_lua_server_object, case_cluster_source, case_redis_cli_rdb, case_utf16_password]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

@@ -9,6 +9,7 @@ use super::listpack::BackLength;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
 use super::{Dialect, Encoder, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain, format_of, stream};
 use crate::collection::field_ttl;
+use crate::collection::hash::TimedHashType;
 use crate::key::Db;
 use crate::snapshot::{Assembly, Extent, SnapshotItem};
 use crate::value::Type;
@@ -26,6 +27,7 @@ pub struct Leaf {
     /// Records that arrived between the parts of a collection, held until it is complete.
     held_back: Vec<u8>,
     timed: Vec<(Db, Box<[u8]>)>,
+    includes_field_ttls: bool,
     back: BackLength,
     deferred: Vec<(Db, Box<[u8]>)>,
 }
@@ -35,6 +37,12 @@ impl Leaf {
     /// caller must resend the keys from [`Leaf::take_deferred`] as commands.
     pub fn deferring_streams() -> Leaf {
         Leaf { back: BackLength::Placeholder, ..Leaf::default() }
+    }
+
+    /// A leaf for a file that no commands follow. If a hash has field TTLs, reading the file needs Redis 7.4 or later.
+    #[doc(hidden)]
+    pub fn with_field_ttls() -> Leaf {
+        Leaf { includes_field_ttls: true, ..Leaf::default() }
     }
 
     /// Takes the keys of completed streams that contain placeholders.
@@ -69,8 +77,9 @@ impl Leaf {
     fn add_item(&mut self, assembly: &mut Assembly, item: &SnapshotItem<'_>) -> Result<(), LogError> {
         let Some((db, record, extent)) = assembly.add(item)? else { return Ok(()) };
         let (value_type, value) = (Type::of(record), Type::of(record).split(record.value()).1);
-        // Field expiry times are omitted, because servers before Redis 7.4 would reject the whole file.
-        let without_deadlines = record.tag().is_timed().then(|| field_ttl::without_deadlines(value));
+        // A replica gets field expiry times as commands, because servers before Redis 7.4 would reject the whole file.
+        let omits_field_ttls = record.tag().is_timed() && !self.includes_field_ttls;
+        let without_deadlines = omits_field_ttls.then(|| field_ttl::without_deadlines(value));
         let (value_type, value) = without_deadlines.as_deref().map_or((value_type, value), |value| (Type::Hash, value));
         if self.back == BackLength::Placeholder && value_type == Type::Stream && stream::is_ambiguous(value) {
             let key = (db, record.key().into());
@@ -86,7 +95,7 @@ impl Leaf {
             return Ok(());
         }
         let out = self.out.end();
-        if record.tag().is_timed() {
+        if omits_field_ttls {
             self.timed.push((db, record.key().into()));
         }
         if self.db != Some(db) {
@@ -104,6 +113,9 @@ impl Leaf {
             self.stream = stream::Parts::default();
             self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out);
         } else if let Extent::First(total) = extent {
+            if value_type == Type::TimedHash {
+                out.extend_from_slice(&TimedHashType::RDB_PARTS_BASE_MS.to_le_bytes());
+            }
             encode_length(total as usize, out);
             encoder(self.back, out).elements(value_type, value);
         } else {

@@ -3,7 +3,7 @@
 //! The socket applies backpressure to the scan. The stream is buffered until the replica acknowledges the file, up to `client-output-
 //! buffer-limit replica`.
 
-use super::{Action, COORDINATOR_CORE, Context, PsyncMessage, ReplicaId, Replication};
+use super::{Action, COORDINATOR_CORE, Context, PsyncMessage, RdbContents, ReplicaId, Replication};
 use base::slot_map::CoreId;
 use config::settings::{ClientClass, Settings};
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -71,7 +71,15 @@ impl Handshake {
     /// Identifies the replica. The handshake does not reveal a recent server's [`shards::rdb::Dialect`], so streams whose encoding
     /// depends on it are sent as commands after the RDB file.
     pub(crate) fn replica_id(&self, home: CoreId, conn: ConnId) -> ReplicaId {
-        ReplicaId { home, conn, defers_streams: self.is_recent && !(self.reads_any_listpack || self.keys_only || self.is_plain) }
+        let is_dialect_unknown = self.is_recent && !self.reads_any_listpack && !self.is_plain;
+        let rdb = if self.keys_only {
+            RdbContents::Everything
+        } else if is_dialect_unknown {
+            RdbContents::WithoutFieldTtlsAndAmbiguousStreams
+        } else {
+            RdbContents::WithoutFieldTtls
+        };
+        ReplicaId { home, conn, rdb }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Scans one core's keys for a full sync, partition by partition, between commands and under backpressure from the replica.
 
-use super::{Connections, Context, Piece, PsyncMessage, ReplicaId};
+use super::{Connections, Context, Piece, PsyncMessage, RdbContents, ReplicaId};
 use netio::Kernel;
 use persistence::scan_lock::Scanner;
 use shards::rdb::Leaf;
@@ -51,7 +51,11 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         if !has_keys {
             partitions.start = partitions.end;
         }
-        let mut leaf = if to.defers_streams { Leaf::deferring_streams() } else { Leaf::default() };
+        let mut leaf = match to.rdb {
+            RdbContents::Everything => Leaf::with_field_ttls(),
+            RdbContents::WithoutFieldTtls => Leaf::default(),
+            RdbContents::WithoutFieldTtlsAndAmbiguousStreams => Leaf::deferring_streams(),
+        };
         if has_libraries {
             // Only one core holds libraries. They precede its keys, and later changes to them are propagated.
             self.shard.libraries().iter().for_each(|(_, code)| leaf.add_library(code));

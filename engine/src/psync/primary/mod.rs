@@ -35,7 +35,15 @@ pub struct ReplicaId {
     pub(crate) home: CoreId,
     pub(crate) conn: ConnId,
     /// See [`Handshake::replica_id`].
-    defers_streams: bool,
+    rdb: RdbContents,
+}
+
+/// What a full sync's RDB file holds. The rest follows as commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RdbContents {
+    Everything,
+    WithoutFieldTtls,
+    WithoutFieldTtlsAndAmbiguousStreams,
 }
 
 /// A replica's `SYNC` or `PSYNC` request.

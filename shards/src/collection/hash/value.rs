@@ -163,11 +163,25 @@ impl ValueType for TimedHashType {
         let first = field_ttl::ends_of(&pack).first.map_or(0, |first| first.0);
         out.raw(&first.to_le_bytes());
         out.length(pack.len());
-        for field in field_ttl::fields(&pack) {
-            out.length(field.deadline.map_or(0, |deadline| (deadline.0 - first + 1) as usize));
-            out.string(field.name);
-            out.string(field.value);
-        }
+        encode_timed_fields(&pack, first, out);
+    }
+
+    fn encode_rdb_elements(pack: &Pack<'_>, out: &mut Encoder<'_>) {
+        debug_assert!(!out.dialect.is_valkey(), "only the Redis form is written in parts");
+        encode_timed_fields(pack, Self::RDB_PARTS_BASE_MS, out);
+    }
+}
+
+impl TimedHashType {
+    /// The base of the expiry times in a hash that is encoded in parts, whose earliest one is not known in advance.
+    pub(crate) const RDB_PARTS_BASE_MS: u64 = 0;
+}
+
+fn encode_timed_fields(pack: &Pack<'_>, base_ms: u64, out: &mut Encoder<'_>) {
+    for field in field_ttl::fields(pack) {
+        out.length(field.deadline.map_or(0, |deadline| (deadline.0 - base_ms + 1) as usize));
+        out.string(field.name);
+        out.string(field.value);
     }
 }
 

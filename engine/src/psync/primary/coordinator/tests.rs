@@ -10,7 +10,7 @@ fn coordinator(cores: u16) -> Coordinator {
 }
 
 fn replica(index: u32) -> ReplicaId {
-    ReplicaId { defers_streams: false, home: CoreId(0), conn: ConnId { index, generation: 0 } }
+    ReplicaId { rdb: crate::psync::primary::RdbContents::WithoutFieldTtls, home: CoreId(0), conn: ConnId { index, generation: 0 } }
 }
 
 fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
