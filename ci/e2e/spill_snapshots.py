@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -23,6 +24,7 @@ BINARY = os.environ["COREWHEEL"]
 CPUS = sorted(os.sched_getaffinity(0))
 DISK = ("--disk-limit", "32mb")
 ALL_COLD = (*DISK, "--disk-spill-all", "yes")
+LEVEL_4_DATA = Path(__file__).resolve().parents[1] / "fixtures/released/9c5a79c/services.tar.xz"
 KEYS = 300
 VALUE_BYTES = 4000
 
@@ -107,7 +109,7 @@ class Case(unittest.TestCase):
     def check_restore(self, store: object) -> None:
         self.dir = self.root / "restored"
         tool("restore", "--from", store, "--dir", self.dir)
-        self.assertEqual(version(self.dir / "node"), 5)
+        self.assertEqual(version(self.dir / "node"), 6)
         self.start(*DISK)
         self.assertGreater(self.count("spill_entries"), KEYS // 2)
         self.assertEqual(wrong_keys(self.client), set())
@@ -256,8 +258,11 @@ class Members(Case):
         cluster.verify()
         return next(node.dir.glob("raft/snap-*/manifest")).parent
 
-    def test_catch_up_sends_segments_only_at_level_5(self) -> None:
-        with ReplicaSet(BINARY, 1) as cluster:
+    def test_catch_up_sends_segments_only_from_level_5(self) -> None:
+        cluster = ReplicaSet(BINARY, 1)
+        shutil.unpack_archive(LEVEL_4_DATA, self.root)
+        shutil.move(self.root / "member", cluster.nodes[0].dir)
+        with cluster:
             leader = cluster.leader()
             with leader.client() as client:
                 fill(client)
