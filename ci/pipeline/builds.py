@@ -10,9 +10,9 @@ BUILD_TIMEOUT_S = 3 * 3600
 # Cargo succeeds even if a filter matches no test.
 SOME_TESTS_PASSED = r"^test result: ok\. [1-9]"
 
-# What to give `cargo test` for each workspace. For the server, that makes the README's command.
+# What to give `cargo test` for each workspace. For the server, that makes the README's command, with two more crates optimized.
 WORKSPACES = {
-    "server": "--locked",
+    "server": "--locked --config ci/pipeline/optimize.toml",
     "sql": "--locked --manifest-path sql/Cargo.toml",
     "connect": "--locked --manifest-path connect/Cargo.toml",
     "operator": "--locked --manifest-path operator/Cargo.toml",

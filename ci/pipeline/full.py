@@ -42,11 +42,13 @@ def jobs() -> list[Job]:
 def instructions(server: Job) -> list[Job]:
     valgrind = tools.tool("valgrind", "apt_install valgrind")
     dist = builds.build("build/dist", "cargo build --profile dist --locked --package engine")
+    # This is part of its job, because the builds with optimize.toml write the same file.
+    plain_build = "with_clippy cargo build --locked --bin corewheel --test whole"
     count = "python3 ci/perf/request_instructions.py"
     return [
         Job("instructions/release", f'{count} "$COREWHEEL" --baseline release', (server, valgrind)),
         Job("instructions/dist", f"{count} target/dist/corewheel --baseline dist", (dist, valgrind)),
-        Job("instructions/debug", f"{count} target/debug/corewheel --baseline debug", (builds.development_build("server"), valgrind)),
+        Job("instructions/debug", f"{plain_build}\n{count} target/debug/corewheel --baseline debug", (valgrind,)),
     ]
 
 

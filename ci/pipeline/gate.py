@@ -57,7 +57,8 @@ def small_workspaces() -> list[Job]:
 
 def examples() -> list[Job]:
     """What `cargo test` leaves out. Each benchmark runs once."""
-    selection = "--locked --features benches/examples,benches/scripts,benches/simulation --bench '*'"
+    features = "benches/examples,benches/scripts,benches/simulation"
+    selection = f"{builds.WORKSPACES['server']} --features {features} --bench '*'"
     built = builds.build("build/examples", f"with_clippy cargo build {selection} --examples", builds.development_build("server"))
     command = f"with_clippy cargo test {selection}"
     return [builds.without_warnings(built), Job("tests/benchmarks", command, (built,), requires_output="^Success$")]
