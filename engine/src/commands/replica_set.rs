@@ -109,7 +109,9 @@ fn force_recover<K: Kernel>(ctx: &mut CommandContext<'_, K>, status: &Status, co
     if status.role == Role::Joining {
         return reply.error("ERR this node has not joined a replica set, so it has no data to recover");
     }
-    if status.leader.is_some() || alive > voters / 2 {
+    // Members that all run on older copies of their directories answer each other, but elect no leader.
+    let can_elect = alive > voters / 2 && !ctx.shared().replica_set.raft().diagnosis(None).has_untrusted_log;
+    if status.leader.is_some() || can_elect {
         return reply.error("ERR a majority is still reachable; remove failed members instead");
     }
     if confirmation.is_some() {

@@ -110,6 +110,8 @@ pub struct Diagnosis {
     pub clock_offsets_ms: BTreeMap<MemberId, i64>,
     /// Why it is not safe to restart another member.
     pub not_ready: Option<&'static str>,
+    /// Whether this node may lack committed entries, so that it cannot lead even with a majority.
+    pub has_untrusted_log: bool,
     /// When this is out of date, on the shard's clock.
     pub(crate) expires_ns: Option<u64>,
 }
@@ -117,7 +119,14 @@ pub struct Diagnosis {
 impl Default for Diagnosis {
     fn default() -> Diagnosis {
         let (problems, clock_offsets_ms) = Default::default();
-        Diagnosis { problem: None, problems, clock_offsets_ms, not_ready: Some("the Raft log is being opened"), expires_ns: None }
+        Diagnosis {
+            problem: None,
+            problems,
+            clock_offsets_ms,
+            not_ready: Some("the Raft log is being opened"),
+            has_untrusted_log: false,
+            expires_ns: None,
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! The engine supplies the [`Directory`]. Every node then watches each other group through one of its members, and sends calls to
 //! that group's leader. Connections use the peer port and its authentication, and carry one call at a time.
 
+mod addresses;
 pub(crate) mod marker;
 mod message;
 mod network;
@@ -61,6 +62,11 @@ impl Groups {
         self.directory.borrow().as_ref().map_or(GroupId::FIRST, |directory| directory.own)
     }
 
+    /// Whether this is one of the other groups.
+    pub(crate) fn contains(&self, id: GroupId) -> bool {
+        self.remotes.borrow().contains_key(&id)
+    }
+
     fn has_superseded(&self, cluster: u64) -> bool {
         self.directory.borrow().as_ref().is_some_and(|directory| Directory::supersedes(directory.cluster, cluster))
     }
@@ -92,6 +98,12 @@ impl Node {
     /// Whether this node's log does not yet say which group it is. A node that joined it could mistake it for a first group.
     pub(crate) fn awaits_directory(&self) -> bool {
         self.config.discovery.group.is_some() && self.groups.cores.borrow().is_empty()
+    }
+
+    /// False if all other groups answer at other addresses. The caller may then belong to a copy of the whole cluster.
+    pub(crate) fn may_be_other_group(&self, address: &str) -> bool {
+        let remotes = self.groups.remotes.borrow();
+        remotes.is_empty() || remotes.values().any(|remote| remote.may_include(self, address))
     }
 
     pub(crate) fn broadcast_to_groups(&self, message: &Rc<Vec<u8>>) {

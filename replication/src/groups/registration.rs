@@ -12,8 +12,8 @@ use shards::wal::FeatureLevel;
 use std::rc::Rc;
 
 impl Node {
-    /// Asks the node at `address`, whose certificate must match `name`, for a place in `group`.
-    pub(crate) async fn register(self: &Rc<Self>, group: &str, address: &str, name: &str) -> Result<Admission, PeerError> {
+    /// Asks the node at `address`, whose certificate must match `name`, for a place in `group`. Also returns its advertised address.
+    pub(crate) async fn register(self: &Rc<Self>, group: &str, address: &str, name: &str) -> Result<(Admission, String), PeerError> {
         let registration = Registration {
             group: group.to_owned(),
             member: self.id,
@@ -21,7 +21,7 @@ impl Node {
             can_found: self.cluster().is_none() && !self.config.node.permanent_learner,
             has_data: self.standing() == Standing::HasData,
         };
-        let (mut connection, _) = dial(self, address, name, None, Purpose::Groups).await?;
+        let (mut connection, welcome) = dial(self, address, name, None, Purpose::Groups).await?;
         let answer: Answer = within(self.bulk_timeout(), connection.call(&Envelope::Register(registration))).await?;
         self.groups.seed.replace(Some((address.to_owned(), name.to_owned())));
         let body = answer.map_err(|error| PeerError::Refused(error.to_string()))?;
@@ -29,7 +29,7 @@ impl Node {
         if admission.is_founder && self.awaits_directory() {
             self.set_directory(admission.directory.clone(), Vec::new());
         }
-        Ok(admission)
+        Ok((admission, welcome.info.peer_address))
     }
 
     /// Passes a registration to the first group. While that is down, a node can still be directed to an existing group.
@@ -51,7 +51,8 @@ impl Node {
             && let Some(directory) = &*self.groups.directory.borrow()
             && let Some(entry) = directory.groups.iter().find(|entry| entry.name == registration.group)
         {
-            return Ok(Admission { directory: Directory { own: entry.id, ..directory.clone() }, is_founder: false }.encode(Vec::new()));
+            let admission = Admission { directory: Directory { own: entry.id, ..directory.clone() }, is_founder: false };
+            return self.introduce(&registration, admission.encode(Vec::new()));
         }
         answer
     }

@@ -1,15 +1,18 @@
 //! The client side: watches one group's topology, and sends it calls and broadcasts.
 
+use super::addresses::Hints;
 use super::message::{Answer, Call, Envelope, Watched};
 use super::{FIRST_GROUP_REPLACED, WATCH_INTERVAL};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
+use crate::log::record::ClusterId;
 use crate::node::Node;
+use crate::peer::evidence::Commit;
 use crate::peer::handshake::dial;
 use crate::peer::message::Purpose;
 use crate::peer::{BroadcastQueue, Connection, PeerError, tunnel, within};
 use crate::runtime::{race, sleep, spawn, timeout};
-use crate::{CallError, DirectoryEntry, GroupId, Health, Topology};
+use crate::{CallError, DirectoryEntry, GroupId, Health, MemberId, Topology};
 use futures_util::FutureExt;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -30,8 +33,8 @@ pub(super) struct Remote {
     name: String,
     /// From the directory.
     peers: RefCell<Vec<String>>,
-    /// The member that last watched this node. It leads to a group whose addresses have all changed.
-    pub(super) last_caller: RefCell<Option<String>>,
+    /// They lead to a group whose addresses have all changed.
+    pub(super) hints: Hints,
     /// The member that last answered a watch.
     contact: RefCell<Option<String>>,
     idle: RefCell<Vec<(String, Connection)>>,
@@ -41,8 +44,8 @@ pub(super) struct Remote {
 
 impl Remote {
     fn new(cluster: u64, id: GroupId, name: String) -> Remote {
-        let (peers, last_caller, contact, idle, broadcasts) = Default::default();
-        Remote { cluster, id, name, peers, last_caller, contact, idle, calls: Semaphore::new(CALLS_MAX), broadcasts }
+        let (peers, hints, contact, idle, broadcasts) = Default::default();
+        Remote { cluster, id, name, peers, hints, contact, idle, calls: Semaphore::new(CALLS_MAX), broadcasts }
     }
 
     /// The background work ends when the group leaves the directory.
@@ -63,7 +66,21 @@ impl Remote {
     }
 
     pub(super) fn set_peers(&self, peers: Vec<String>) {
+        if *self.peers.borrow() != peers {
+            self.hints.clear();
+        }
         self.peers.replace(peers);
+    }
+
+    /// Whether no member answered the last attempt to reach the group.
+    pub(super) fn is_silent(&self, node: &Node) -> bool {
+        self.contact.borrow().is_none() && self.topology(node).is_some()
+    }
+
+    /// False if the group has a leader, and no member at `address`.
+    pub(super) fn may_include(&self, node: &Node, address: &str) -> bool {
+        let topology = self.topology(node).filter(|topology| topology.is_available);
+        topology.is_none_or(|topology| topology.members.iter().any(|member| member.info.peer_address == address))
     }
 
     /// `None` until the first attempt to reach the group has ended.
@@ -104,7 +121,17 @@ impl Remote {
     }
 
     async fn call_member(&self, node: &Node, address: &str, call: Call, limit: Duration) -> Result<Vec<u8>, CallError> {
-        let mut connection = self.connect(node, address).await?;
+        self.call_on(node, self.connect(node, address).await?, address, call, limit).await
+    }
+
+    async fn call_on(
+        &self,
+        node: &Node,
+        mut connection: Connection,
+        address: &str,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<u8>, CallError> {
         let answer = self.exchange(&mut connection, call, limit + node.call_timeout()).await?;
         let mut idle = self.idle.borrow_mut();
         idle.insert(0, (address.to_owned(), connection));
@@ -113,6 +140,9 @@ impl Remote {
     }
 
     async fn connect(&self, node: &Node, address: &str) -> Result<Connection, CallError> {
+        if node.is_halted() {
+            self.idle.take();
+        }
         let take_idle = || {
             let mut idle = self.idle.borrow_mut();
             idle.iter().position(|(to, _)| to == address).map(|position| idle.remove(position).1)
@@ -155,9 +185,11 @@ impl Remote {
         loop {
             let members = self.topology(node).unwrap_or_default().members.clone();
             let mut addresses: BTreeSet<String> = members.into_iter().map(|member| member.info.peer_address).collect();
-            addresses.extend(self.peers.borrow().iter().chain(&*self.last_caller.borrow()).cloned());
+            addresses.extend(self.peers.borrow().iter().cloned());
+            // Hints come last, so that a copy never displaces a member that answers.
+            let hints: Vec<_> = self.hints.addresses().into_iter().filter(|hint| !addresses.contains(hint)).collect();
             let mut has_answer = false;
-            for address in addresses {
+            for address in addresses.into_iter().chain(hints) {
                 has_answer |= self.watch_member(node, &address).await;
             }
             if !has_answer {
@@ -174,7 +206,10 @@ impl Remote {
     async fn watch_member(&self, node: &Rc<Node>, address: &str) -> bool {
         let mut known = None;
         loop {
-            let answer = self.call_member(node, address, Call::Watch { from: node.groups.own(), known }, WATCH_INTERVAL).await;
+            let connection = self.connect(node, address).await;
+            let peer = connection.as_ref().ok().and_then(|connection| connection.peer);
+            let call = Call::Watch { from: node.groups.own(), known };
+            let answer = async { self.call_on(node, connection?, address, call, WATCH_INTERVAL).await }.await;
             if matches!(&answer, Err(CallError::Refused(why)) if why == FIRST_GROUP_REPLACED) {
                 node.note_replaced(address);
             }
@@ -184,6 +219,10 @@ impl Remote {
                 return known.is_some();
             }
             let is_available = topology.is_available;
+            // A member without a leader may have been left behind by a forced recovery.
+            if is_available && let Some((cluster, reporter)) = peer {
+                self.raise_watermark(node, cluster, reporter, &topology);
+            }
             self.contact.replace(Some(address.to_owned()));
             self.publish(node, topology);
             if !is_available {
@@ -191,6 +230,14 @@ impl Remote {
             }
             known = Some(version);
         }
+    }
+
+    /// Only the reporter's own index is from the same moment as the term.
+    fn raise_watermark(&self, node: &Node, cluster: ClusterId, reporter: MemberId, topology: &Topology) {
+        let Some(member) = topology.members.iter().find(|member| member.id == reporter) else { return };
+        let reporter_address = member.info.peer_address.clone();
+        let commit = Commit { cluster, term: topology.term, index: member.applied_index, reporter, reporter_address };
+        node.raise_group_watermark(self.id, commit);
     }
 
     fn publish(&self, node: &Node, topology: Topology) {

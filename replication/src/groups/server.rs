@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::peer::message::Hello;
 use crate::peer::{Connection, PeerError, tunnel};
 use crate::runtime::timeout;
-use crate::{CallError, Event, GroupId, GroupRequest, Responder, Topology};
+use crate::{CallError, Event, GroupId, GroupRequest, REGISTRATION_SERVICE, Registration, Responder, Topology};
 use shards::wire::Extent;
 use std::fmt::Display;
 use std::rc::Rc;
@@ -18,8 +18,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello) -> Result<(), PeerError> {
     let permit = node.tunnels.try_acquire().map_err(|_| PeerError::Overloaded)?;
     let mut connection = connection.between_groups();
+    let was_elsewhere = node.watermarks.places_elsewhere(hello.from, &hello.address);
     loop {
-        let answer = match connection.reader.receive().await? {
+        let envelope = connection.reader.receive().await?;
+        // If a copy has taken over from the caller, the next handshake tells it so.
+        if node.is_halted() || !was_elsewhere && node.watermarks.places_elsewhere(hello.from, &hello.address) {
+            return Err(PeerError::Closed);
+        }
+        note_unknown_cluster(node, &hello, &envelope);
+        let answer = match envelope {
             Envelope::Register(registration) => node.admit(registration).await,
             Envelope::BeforeJoining { service, is_for_first_group, body } => {
                 Network(node.clone()).call(if is_for_first_group { GroupId::FIRST } else { node.groups.own() }, 0, service, body).await
@@ -35,7 +42,7 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello)
                 if let Call::Watch { from, .. } = call
                     && let Ok(remote) = node.groups.remote(from)
                 {
-                    remote.last_caller.replace(Some(hello.address.clone()));
+                    remote.hints.add(&hello.address);
                 }
                 execute(node, call).await
             }
@@ -45,6 +52,20 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello)
     drop(permit);
     connection.writer.send(&Answer::Ok(Body::default())).await?;
     tunnel::accept(node, connection).await
+}
+
+/// Looks for signs that this node has taken the place of a first group that lost its disks.
+fn note_unknown_cluster(node: &Node, hello: &Hello, envelope: &Envelope) {
+    let is_from_other_set = hello.cluster.is_some() && hello.cluster != node.cluster();
+    if !is_from_other_set || node.config.discovery.group.is_some() || node.groups.directory.borrow().is_some() {
+        return;
+    }
+    match envelope {
+        Envelope::Call { group: GroupId::FIRST, .. } => node.note_first_group_call(&hello.address),
+        // This comes from `--join`, where a mistake must not stop a replica set that already serves.
+        Envelope::Register(_) => node.note_surviving_group(&hello.address),
+        _ => {}
+    }
 }
 
 /// A member of the same replica set may call before it knows of a cluster.
@@ -77,10 +98,15 @@ pub(super) async fn execute(node: &Rc<Node>, call: Call) -> Result<Vec<u8>, Call
             let core =
                 tables.iter().find_map(|cores| cores.borrow().get(usize::from(partition)).copied()).or((partition == 0).then_some(0));
             let core = core.ok_or_else(|| CallError::Unavailable(format!("partition {partition} is unknown to this group")))?;
+            let registration = if service == REGISTRATION_SERVICE { Registration::decode(&body) } else { None };
             let (sender, reply) = flume::bounded(1);
             node.cores.send(core, Event::GroupRequest(GroupRequest { service, partition, body, responder: Responder(sender) }));
             let reply = async { reply.recv_async().await.map_err(|_| unknown("the leader was deposed"))? };
-            timeout(REQUEST_TIMEOUT, reply).await.unwrap_or_else(timed_out)
+            let reply = timeout(REQUEST_TIMEOUT, reply).await.unwrap_or_else(timed_out)?;
+            match registration {
+                Some(registration) => node.introduce(&registration, reply),
+                None => Ok(reply),
+            }
         }
         Call::Commands { bytes, count } => timeout(COMMAND_TIMEOUT, run_commands(node, &bytes, count)).await.unwrap_or_else(timed_out),
         Call::Tunnel => unreachable!("a tunnel takes over its connection"),

@@ -15,8 +15,8 @@ pub(crate) fn display_cluster(id: &ClusterId) -> String {
     id[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Identifies a log entry. Index 0 is the position of an empty log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+/// Identifies a log entry. Index 0 is the position of an empty log. The order is that in which Raft compares logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) term: u64,
     pub(crate) index: u64,

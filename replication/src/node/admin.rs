@@ -190,14 +190,15 @@ impl Leader<'_> {
         let membership = self.node.membership();
         match membership.nodes.get(&id) {
             Some(known) if known == info => return Ok(id),
-            Some(_) => {}
+            Some(_) if id == self.node.id && *info == self.node.config.node => {}
+            Some(_) => self.node.learn_address(id, &info.peer_address).map_err(AdminError::Refused)?,
             None if id == MemberId(0) || self.node.log.state().tail.removed.contains(&id) => {
                 return refuse("this node was removed; empty its data directory to join again");
             }
             None if membership.nodes.len() >= MEMBERS_MAX => return refuse(format!("a replica set has at most {MEMBERS_MAX} members")),
             None => {
                 // This also gives the node the cluster ID.
-                self.node.learn_address(id, &info.peer_address);
+                self.node.learn_address(id, &info.peer_address).map_err(AdminError::Refused)?;
                 if let Err(error) = dial_member(self.node, id, Purpose::Calls).await {
                     return refuse(format!("the leader cannot reach this node at {}: {error}", info.peer_address));
                 }

@@ -5,14 +5,15 @@
 //! get a majority of the same peers.
 //!
 //! A first node lists no peers, so after losing its disk it would found a second replica set. Its former peers keep calling its
-//! address, so it listens for them before it founds one alone, and then counts them as listed peers.
+//! address, so it listens for them before it founds one, and then counts them as listed peers. Likewise, the other groups of a sharded
+//! cluster keep calling a first group that has lost all its disks, whose nodes then found nothing.
 
 use super::Node;
 use crate::log::record::{Checkpoint, ClusterId, Membership, Position, StoredSnapshot, Vote};
 use crate::peer::handshake::dial;
 use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
 use crate::peer::{PeerError, within};
-use crate::runtime::{now, race, random, random_bytes, sleep};
+use crate::runtime::{Instant, now, race, random, random_bytes, sleep};
 use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, check_address};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -20,7 +21,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// How many heartbeat intervals a node listens for former peers before it founds a replica set alone.
+/// How many heartbeat intervals a node listens for former peers and other groups before it founds a replica set.
 const LISTEN_HEARTBEATS: u32 = 10;
 
 pub(super) struct Joining {
@@ -28,12 +29,23 @@ pub(super) struct Joining {
     problem: RefCell<Option<String>>,
     /// The addresses of nodes that expected another member at this node's address.
     former_peers: RefCell<BTreeSet<String>>,
+    /// The address of a node that expected its cluster's first group here, before this node had a replica set.
+    surviving_group: RefCell<Option<String>>,
+    /// The first and the last of a series of such calls, while this node led a replica set without other groups.
+    first_group_calls: Cell<Option<(Instant, Instant)>>,
     is_second_set: Cell<bool>,
 }
 
 impl Joining {
     pub(super) fn new(initial_snapshot: Option<String>) -> Joining {
-        Joining { initial_snapshot, problem: RefCell::default(), former_peers: RefCell::default(), is_second_set: Cell::new(false) }
+        Joining {
+            initial_snapshot,
+            problem: RefCell::default(),
+            former_peers: RefCell::default(),
+            surviving_group: RefCell::default(),
+            first_group_calls: Cell::new(None),
+            is_second_set: Cell::new(false),
+        }
     }
 
     /// Whether this node founded a replica set while its former peers could not reach it, or its first group was replaced.
@@ -116,6 +128,41 @@ impl Node {
         }
     }
 
+    /// Notes that a member of a group, at `address`, looked for its cluster here.
+    pub(crate) fn note_surviving_group(&self, address: &str) {
+        if self.cluster().is_none() && !self.joins_only() && check_address(address).is_ok() {
+            self.joining.surviving_group.borrow_mut().get_or_insert_with(|| address.to_owned());
+        }
+    }
+
+    /// Notes that the node at `address` has this one listed in its first group, although this one knows of no other group.
+    pub(crate) fn note_first_group_call(&self, address: &str) {
+        self.note_surviving_group(address);
+        // A follower may not have replayed the map yet.
+        if self.serving_term().is_none() {
+            return;
+        }
+        let series = self.joining.first_group_calls.get().filter(|&(_, last)| now() - last < self.bulk_timeout());
+        let first = series.map_or_else(now, |(first, _)| first);
+        self.joining.first_group_calls.set(Some((first, now())));
+        // A caller with one outdated address soon finds its first group at another.
+        if now() - first >= self.call_timeout() && !self.joining.is_second_set.replace(true) {
+            tracing::error!("{address} belongs to a sharded cluster whose first group was at this address, so this node stops serving");
+        }
+    }
+
+    /// Fails if founding a replica set would split a sharded cluster.
+    pub(crate) fn check_not_lost_group(&self) -> Result<(), String> {
+        match &*self.joining.surviving_group.borrow() {
+            Some(address) if self.cluster().is_none() => Err(format!(
+                "{address} belongs to a sharded cluster that expects its first group here; if that group is lost, restart one node with \
+                 `--join {address} --group NAME` (`main` by default) and run `corewheel cluster force-recover` against it; for a new \
+                 cluster, stop the old one and restart this node"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Stops serving, because the node at `address` follows a replacement of this first group.
     pub(crate) fn note_replaced(self: &Rc<Self>, address: &str) {
         if !self.joining.is_second_set.replace(true) {
@@ -131,7 +178,7 @@ impl Node {
         if welcome.standing != Standing::Member || welcome.id == self.id || self.standing() == Standing::HasData {
             return Ok(welcome);
         }
-        self.learn_address(welcome.id, &welcome.info.peer_address);
+        self.learn_address(welcome.id, &welcome.info.peer_address).map_err(PeerError::Refused)?;
         let join = Call::Admin { request: AdminRequest::Join(self.id, self.config.node.clone()), hops: 0 };
         match within(self.bulk_timeout(), connection.call(&join)).await? {
             Reply::Admin(joined) => joined.map(|_| welcome).map_err(|error| PeerError::Refused(error.to_string())),
@@ -143,7 +190,7 @@ impl Node {
     async fn find_group(self: &Rc<Self>, group: &str, seeds: BTreeMap<String, String>, probe: &mut Probe) -> Vec<String> {
         for (address, name) in seeds {
             match self.register(group, &address, &name).await {
-                Ok(Admission { directory, is_founder }) => {
+                Ok((Admission { directory, is_founder }, _)) => {
                     *probe = Probe { is_founder, ..Probe::default() };
                     return directory.groups.into_iter().filter(|entry| entry.id == directory.own).flat_map(|entry| entry.peers).collect();
                 }
@@ -153,14 +200,22 @@ impl Node {
         Vec::new()
     }
 
-    async fn probe(self: &Rc<Self>) -> Probe {
-        let (mut probe, mut addresses) = (Probe::default(), BTreeMap::new());
+    /// Each configured address with the name that its certificate must match, and the errors of sources that cannot be read.
+    pub(crate) async fn read_sources(&self) -> (BTreeMap<String, String>, Vec<String>) {
+        let mut addresses = BTreeMap::new();
+        let mut problems = Vec::new();
         for source in &self.config.discovery.sources {
             match self.shared.providers.of(source).peers(&*self.platform).await {
                 Ok(found) => addresses.extend(found.into_iter().take(2 * MEMBERS_MAX)),
-                Err(problem) => probe.problems.push(problem),
+                Err(problem) => problems.push(problem),
             }
         }
+        (addresses, problems)
+    }
+
+    async fn probe(self: &Rc<Self>) -> Probe {
+        let (mut addresses, problems) = self.read_sources().await;
+        let mut probe = Probe { problems, ..Probe::default() };
         if let Some(group) = &self.config.discovery.group {
             addresses = self.find_group(group, addresses, &mut probe).await.into_iter().map(|peer| (peer.clone(), peer)).collect();
         }
@@ -192,8 +247,8 @@ impl Node {
             let listens_until = now() + self.config.timeouts.heartbeat * LISTEN_HEARTBEATS;
             loop {
                 let probe = self.probe().await;
-                let is_alone = probe.nodes.len() == 1 && probe.problems.is_empty() && !probe.is_founder;
-                if (!is_alone || now() >= listens_until) && self.try_to_found(probe)? {
+                let has_listened = probe.is_founder || now() >= listens_until;
+                if self.try_to_found(probe, has_listened)? {
                     return Ok(true);
                 }
                 sleep(self.config.timeouts.heartbeat).await;
@@ -202,7 +257,7 @@ impl Node {
         race(adopted, founded).await.inspect(|_| self.joining.report(None))
     }
 
-    fn try_to_found(&self, mut probe: Probe) -> Result<bool, Error> {
+    fn try_to_found(&self, mut probe: Probe, has_listened: bool) -> Result<bool, Error> {
         let has_rival = probe.nodes.values().any(|node| node.id != self.id && node.standing >= Standing::HasData);
         let joins_only = self.joins_only() && !probe.is_founder;
         if self.standing() == Standing::HasData && (has_rival || joins_only) && self.config.discovery.group.is_none() {
@@ -217,8 +272,13 @@ impl Node {
         } else if joins_only && !has_rival && probe.problems.is_empty() {
             probe.problems.push("no peer belongs to a replica set yet".into());
         }
+        // If a member of the group has survived, this node simply joins it.
+        let has_member = probe.nodes.values().any(|node| node.standing == Standing::Member);
+        if !has_member && let Err(problem) = self.check_not_lost_group() {
+            probe.problems = vec![problem];
+        }
         self.joining.report(probe.problem());
-        let may_found = !joins_only && self.standing() != Standing::Member;
+        let may_found = has_listened && !joins_only && self.standing() != Standing::Member;
         if !may_found || !probe.problems.is_empty() || founder != Some((self.standing(), self.id)) {
             return Ok(false);
         }

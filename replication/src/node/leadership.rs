@@ -138,7 +138,7 @@ impl Node {
         // Replay cannot pass the known commit index until there is a leader.
         let replayable = self.cores.ready_index.get().min(self.log.state().last_boundary());
         let is_loaded = !self.cores.any(|core| core.loading || core.applied < replayable);
-        is_loaded && !self.leadership.resigned.get() && self.can_store() && !self.joining.is_second_set()
+        is_loaded && !self.leadership.resigned.get() && self.can_store() && !self.joining.is_second_set() && self.has_confirmed_identity()
     }
 
     /// Whether openraft will accept a proposal. Waiting out a short silence avoids a refusal, and with it a reload.
@@ -246,7 +246,8 @@ impl Node {
 
     pub(super) fn check_leadership(self: &Rc<Self>) {
         self.shared.vitals.is_elected.store(self.active_term().is_some(), Relaxed);
-        self.raft().allow_campaigning(self.may_campaign() && !self.leadership.abstains() && !self.is_removed());
+        let is_electable = self.may_elect(self.log.state().tail.position);
+        self.raft().allow_campaigning(is_electable && self.may_campaign() && !self.leadership.abstains() && !self.is_removed());
         if self.elected_term().is_none() {
             return;
         }
@@ -257,6 +258,8 @@ impl Node {
             self.step_down("this node was removed");
         } else if self.joining.is_second_set() {
             self.step_down("another replica set has a member at this address");
+        } else if !self.has_trusted_log() {
+            self.step_down("its log may lack committed entries");
         }
         self.extend_lease();
     }

@@ -7,6 +7,7 @@ mod cores;
 pub(crate) mod detector;
 mod discovery;
 mod freshness;
+mod identity;
 pub(crate) mod leadership;
 pub(crate) mod levels;
 mod peers;
@@ -17,6 +18,7 @@ mod status;
 mod succession;
 mod supervisor;
 mod ticker;
+mod watermarks;
 
 use crate::api::handle::Shared;
 use crate::log::Log;
@@ -39,6 +41,7 @@ pub(crate) struct Node {
     pub(crate) log: Log,
     pub(crate) cores: Rc<cores::Cores>,
     pub(crate) peers: peers::Peers,
+    pub(crate) watermarks: watermarks::Watermarks,
     pub(crate) groups: crate::groups::Groups,
     pub(crate) leadership: leadership::Leadership,
     pub(crate) compaction: compaction::Compaction,
@@ -56,6 +59,7 @@ pub(crate) struct Node {
     proposer: RefCell<Option<proposer::Proposer>>,
     admin: admin::Admin,
     joining: discovery::Joining,
+    identity: identity::Identity,
 }
 
 impl Node {

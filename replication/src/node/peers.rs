@@ -3,12 +3,13 @@
 use super::Node;
 use super::clocks::PeerClock;
 use super::detector::{Delays, Evidence, by_silence};
+use crate::peer::evidence::Location;
 use crate::peer::message::{Call, Condition, Progress, Reply, Silences};
 use crate::peer::{BroadcastQueue, Link, PeerError};
 use crate::runtime::{Instant, now, race, sleep, spawn};
 use crate::{Detector, Event, Health, MEMBERS_MAX, MemberId};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ struct Peer {
 pub(crate) struct Peers {
     peers: RefCell<BTreeMap<MemberId, Rc<Peer>>>,
     /// Addresses from handshakes. They override the membership, which cannot change while a majority has moved.
-    addresses: RefCell<BTreeMap<MemberId, String>>,
+    addresses: RefCell<BTreeMap<MemberId, Location>>,
     /// Whether another member has reported this node's removal.
     removed: Cell<bool>,
     /// Counts the requests to ping all members at once.
@@ -133,11 +134,13 @@ impl Peer {
             Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
             reply => reply,
         };
+        node.raise_member_watermark(id, node.leadership.matched(id).min(node.log.state().commit));
         let (progress, condition, was_removed) = match reply {
             Ok(Reply::Pong { progress, you_were_removed }) => (progress, None, you_were_removed),
             Ok(Reply::Examined { progress, you_were_removed, condition }) => (progress, Some(*condition), you_were_removed),
             other => return self.note_error(node, id, other.err().unwrap_or(PeerError::Unexpected)),
         };
+        node.raise_member_watermark(id, progress.synced_index.min(progress.applied_index));
         self.awaited_since.set(None);
         self.delays.borrow_mut().record(now() - sent);
         let observed = &mut *self.observed.borrow_mut();
@@ -191,16 +194,49 @@ impl Node {
     }
 
     pub(crate) fn address_of(&self, id: MemberId) -> Option<String> {
-        let learned = self.peers.addresses.borrow().get(&id).cloned();
-        learned.or_else(|| self.membership().nodes.get(&id).map(|info| info.peer_address.clone()))
+        self.location_of(id).map(|location| location.address)
     }
 
-    pub(crate) fn learn_address(&self, id: MemberId, address: &str) {
+    pub(super) fn location_of(&self, id: MemberId) -> Option<Location> {
+        let learned = self.peers.addresses.borrow().get(&id).cloned();
+        let index = self.log.state().tail.membership_position.index;
+        learned.or_else(|| self.membership().nodes.get(&id).map(|info| Location { address: info.peer_address.clone(), index }))
+    }
+
+    /// The other members, including those that have called but are not in this node's log yet.
+    pub(super) fn known_peers(&self) -> BTreeSet<MemberId> {
+        self.membership().nodes.keys().chain(self.peers.addresses.borrow().keys()).copied().filter(|&id| id != self.id).collect()
+    }
+
+    /// Fails while the member answers at another address. One that has really moved tries again.
+    pub(crate) fn learn_address(&self, id: MemberId, address: &str) -> Result<(), String> {
+        let is_running = self.membership().nodes.contains_key(&id) && self.is_reachable(id);
+        if let Some(known) = self.address_of(id).filter(|known| is_running && known != address) {
+            return Err(format!("member {id} is still in use at {known}, so {address} may have a copy of its data directory"));
+        }
+        self.set_address(id, address);
+        Ok(())
+    }
+
+    /// Notes the address that a member advertised when it was reached at `dialed`. It may have a new name for the same socket.
+    pub(crate) fn learn_alias(&self, id: MemberId, dialed: &str, advertised: &str) {
+        if self.address_of(id).as_deref() == Some(dialed) {
+            self.set_address(id, advertised);
+        }
+    }
+
+    fn set_address(&self, id: MemberId, address: &str) {
         let mut addresses = self.peers.addresses.borrow_mut();
         if addresses.len() >= 2 * MEMBERS_MAX {
             addresses.retain(|id, _| self.membership().nodes.contains_key(id));
         }
-        addresses.insert(id, address.to_owned());
+        addresses.insert(id, Location { address: address.to_owned(), index: self.log.state().tail.membership_position.index });
+    }
+
+    /// Fails once a connection with a member must end, so that two processes never count under one ID.
+    pub(crate) fn check_connection(&self, id: MemberId, address: &str) -> Result<(), PeerError> {
+        let has_moved = self.peers.addresses.borrow().get(&id).is_some_and(|known| known.address != address);
+        if has_moved || self.is_halted() { Err(PeerError::Closed) } else { Ok(()) }
     }
 
     pub(super) fn is_removed(&self) -> bool {

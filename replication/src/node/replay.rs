@@ -56,7 +56,7 @@ impl Node {
                     (window_bytes < self.config.limits.apply_window_bytes).then_some(Step::Apply)
                 } else {
                     let has_replayed = |&term: &u64| window.is_empty() && state.committed().position.term == term;
-                    self.active_term().filter(has_replayed).filter(|_| self.is_clock_confirmed()).map(Step::Lead)
+                    self.active_term().filter(has_replayed).filter(|_| self.is_clock_confirmed() && self.has_trusted_log()).map(Step::Lead)
                 }
             };
             match self.changed.wait_for(next_step).await {

@@ -3,6 +3,7 @@
 use super::Node;
 use super::cores::Cores;
 use super::discovery::Joining;
+use super::identity::Identity;
 use super::leadership::Leadership;
 use super::ticker::Ticker;
 use crate::api::handle::{Input, Shared};
@@ -68,6 +69,7 @@ impl Shard {
             id: hard.id,
             leadership: Leadership::new(&hard, config.timeouts.election),
             joining: Joining::new(initial_snapshot),
+            identity: Identity::new(),
             tunnels: Semaphore::new(tunnel::TUNNELS_MAX),
             config,
             platform,
@@ -75,6 +77,7 @@ impl Shard {
             log,
             cores,
             peers: Default::default(),
+            watermarks: Default::default(),
             groups: Default::default(),
             compaction: Default::default(),
             counters: Default::default(),
@@ -87,6 +90,10 @@ impl Shard {
             admin: Default::default(),
         });
         node.discard_stale_snapshots().await?;
+        node.load_watermarks().await;
+        if let Some(listed) = node.location_of(node.id) {
+            node.note_location(listed);
+        }
         // A directory with standalone data gets no log, and so stays standalone, until the node has founded a replica set.
         let may_write = || node.changed.wait_until(|| node.standing() != Standing::HasData);
         let tasks: [LocalBoxFuture<Result<(), Error>>; _] = [
@@ -114,16 +121,27 @@ impl Node {
             self.log.sync().await;
         }
         spawn(server::listen(self.clone()));
+        if self.cluster().is_some() {
+            // A copy that still advertises the original's address reaches the original there. Nothing waits for the answer, because
+            // some networks drop a node's connections to itself.
+            let node = self.clone();
+            spawn(async move { node.look_for_original(&node.config.node.peer_address).await });
+        }
         let founded = self.discover().await?;
         self.log.sync().await;
         let raft = Raft::start(self).await?;
         let raft = self.raft.get_or_init(|| raft);
         self.changed.notify();
         self.peers.reconcile(self);
-        if founded || self.is_only_voter() {
+        if founded || self.is_only_voter() && self.has_trusted_log() {
             raft.campaign().await;
         }
+        spawn(self.clone().confirm_identity());
+        spawn(self.clone().save_watermarks());
         spawn(self.clone().announce());
+        if let Some(group) = &self.config.discovery.group {
+            spawn(self.clone().locate_groups(group.clone()));
+        }
         spawn(self.clone().maintain_membership());
         spawn(self.clone().give_way_when_impaired());
         if let Some(bound) = self.config.node.staleness_max() {

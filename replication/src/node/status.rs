@@ -50,6 +50,7 @@ impl Node {
             problems: membership.nodes.keys().filter_map(|&id| Some((id, self.problem_of(id)?))).collect(),
             clock_offsets_ms: membership.nodes.keys().filter_map(|&id| Some((id, self.clock_offset_ms(id, wall_ms)?))).collect(),
             not_ready: self.not_ready(),
+            has_untrusted_log: !self.has_trusted_log(),
             expires_ns: Some((now() + self.supervision().stall.max(self.call_timeout())).0),
         }
     }
@@ -76,7 +77,7 @@ impl Node {
             members: state.tail.membership.nodes.iter().map(|(&id, info)| self.member(id, info)).collect(),
             history: state.committed().elections.to_vec(),
             counters,
-            problem: problem.or_else(|| self.joining.problem()),
+            problem: problem.or_else(|| self.identity_problem()).or_else(|| self.joining.problem()),
         });
         let previous = std::mem::replace(&mut *lock(&self.shared.status), status.clone());
         let [before, after] = [&previous, &status].map(|status| status.members.iter().map(|m| (m.id, &m.info, m.role, m.health)));

@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Sleeps for about `duration`, until a tick.
-    pub(super) async fn pause(&self, duration: Duration) {
+    pub(crate) async fn pause(&self, duration: Duration) {
         let deadline = now() + duration - self.config.timeouts.heartbeat / 2;
         self.ticked.wait_until(|| self.ticker.last.get() >= deadline).await;
     }

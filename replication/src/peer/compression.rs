@@ -26,6 +26,14 @@ pub(super) fn offer(region: Option<&str>) -> Vec<u8> {
     region.map(|name| [MAGIC, &[name.len() as u8], name.as_bytes()].concat()).unwrap_or_default()
 }
 
+/// What follows the offer in `received`, or all of it if there is none.
+pub(super) fn after_offer(received: &[u8]) -> &[u8] {
+    match received.strip_prefix(MAGIC) {
+        Some([length, rest @ ..]) => rest.get(usize::from(*length)..).unwrap_or_default(),
+        _ => received,
+    }
+}
+
 /// Whether `received` starts with the offer of a node in another region. Both nodes get the same result.
 pub(super) fn is_agreed(region: Option<&str>, received: &[u8]) -> bool {
     region.is_some() && received.starts_with(MAGIC) && !received.starts_with(&offer(region))

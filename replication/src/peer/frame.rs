@@ -5,8 +5,9 @@
 
 use super::{PeerError, compression};
 use crate::encoding::Encoding;
+use crate::log::record::ClusterId;
 use crate::platform::Socket;
-use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX};
+use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX, MemberId};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf;
 use shards::wal::FeatureLevel;
@@ -133,6 +134,8 @@ pub(crate) struct Connection {
     pub(crate) writer: Writer,
     /// The highest feature level of the other node. A message of a higher level must not be sent to it.
     pub(crate) level: FeatureLevel,
+    /// The replica set and ID of the node that was dialed, if it stated both.
+    pub(crate) peer: Option<(ClusterId, MemberId)>,
 }
 
 impl Connection {
@@ -145,7 +148,7 @@ impl Connection {
             is_between_regions: false,
         };
         let writer = Writer { socket: write, cipher: outgoing, is_between_regions: false, sends_credentials: false };
-        Connection { reader, writer, level: FeatureLevel::OLDEST }
+        Connection { reader, writer, level: FeatureLevel::OLDEST, peer: None }
     }
 
     /// Applies the handshake's agreement on compression to all later frames.

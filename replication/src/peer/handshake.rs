@@ -2,8 +2,9 @@
 //!
 //! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The flags only let a mismatch be
 //! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer, each with the sender's
-//! [`Levels`] and its offer of [`compression`].
+//! [`Levels`], its offer of [`compression`] and its [`Evidence`].
 
+use super::evidence::Evidence;
 use super::frame::{Cipher, Connection};
 use super::levels::Levels;
 use super::message::{Hello, Purpose, Standing, Welcome};
@@ -25,6 +26,15 @@ const FLAG_TLS: u8 = 1;
 const FLAG_SECRET: u8 = 2;
 /// The addresses of one host name that are tried.
 const ADDRESSES_MAX: usize = 8;
+
+/// A handshake message, with what preceded it in its frame.
+struct Received<T> {
+    message: T,
+    levels: Levels,
+    /// Whether the frames after the handshake are compressed.
+    compresses: bool,
+    evidence: Evidence,
+}
 
 /// `server` is the `HOST:PORT` that the certificate must match, or `None` on the accepting side.
 async fn secure(config: &Config, mut socket: Box<dyn Socket>, server: Option<&str>) -> Result<Connection, PeerError> {
@@ -72,6 +82,38 @@ pub(crate) async fn dial(
     to: Option<MemberId>,
     purpose: Purpose,
 ) -> Result<(Connection, Welcome), PeerError> {
+    node.changed.wait_until(|| !node.is_looking_for_original()).await;
+    node.may_connect().map_err(PeerError::Refused)?;
+    let (mut connection, answer) = say_hello(node, address, name, to, purpose).await?;
+    let cluster = answer.evidence.cluster;
+    // A refusal may come with the evidence that explains it.
+    node.weigh(answer.evidence);
+    let welcome = answer.message.map_err(PeerError::Refused)?;
+    check_levels(node, answer.levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
+    connection.set_between_regions(answer.compresses);
+    connection.writer.sends_credentials = purpose == Purpose::Tunnel;
+    connection.peer = cluster.map(|cluster| (cluster, welcome.id));
+    if to.is_some() {
+        node.learn_level(welcome.id, answer.levels.highest);
+        node.learn_alias(welcome.id, address, &welcome.info.peer_address);
+    }
+    Ok((connection, welcome))
+}
+
+/// Whether another process at `address` has this node's ID.
+pub(crate) async fn has_same_id(node: &Node, address: &str) -> bool {
+    // With this purpose, every release answers without learning the caller's address, even after the caller's forced recovery.
+    let Ok((_, answer)) = say_hello(node, address, address, None, Purpose::Groups).await else { return false };
+    answer.evidence.run_id != node.run_id() && answer.message.is_ok_and(|welcome| welcome.id == node.id)
+}
+
+async fn say_hello(
+    node: &Node,
+    address: &str,
+    name: &str,
+    to: Option<MemberId>,
+    purpose: Purpose,
+) -> Result<(Connection, Received<Result<Welcome, String>>), PeerError> {
     let connect = async {
         let resolved = node.platform.resolve(address).await?;
         if resolved.is_empty() {
@@ -81,16 +123,9 @@ pub(crate) async fn dial(
         let mut connection = secure(&node.config, socket, Some(name)).await?;
         let (cluster_name, address) = (node.config.cluster_name.clone(), node.config.node.peer_address.clone());
         let hello = Hello { cluster_name, cluster: node.cluster(), from: node.id, address, to, purpose };
-        send_with_levels(node, &mut connection, &hello).await?;
-        let (welcome, levels, compresses) = receive_with_levels::<Result<Welcome, String>>(node, &mut connection).await?;
-        connection.set_between_regions(compresses);
-        connection.writer.sends_credentials = purpose == Purpose::Tunnel;
-        let welcome = welcome.map_err(PeerError::Refused)?;
-        check_levels(node, levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
-        if to.is_some() {
-            node.learn_level(welcome.id, levels.highest);
-        }
-        Ok((connection, welcome))
+        send(node, &mut connection, &node.evidence_for(purpose, to), &hello).await?;
+        let answer = receive(node, &mut connection).await?;
+        Ok((connection, answer))
     };
     within(node.call_timeout(), Box::pin(connect)).await
 }
@@ -100,18 +135,22 @@ pub(crate) async fn dial_member(node: &Node, id: MemberId, purpose: Purpose) -> 
     dial(node, &address, &address, Some(id), purpose).await
 }
 
-async fn send_with_levels(node: &Node, connection: &mut Connection, message: &impl Encoding) -> Result<(), PeerError> {
-    let prefix = [Levels::starting_at(node.feature_level()).prefix(), compression::offer(node.config.node.region())].concat();
+async fn send(node: &Node, connection: &mut Connection, evidence: &Evidence, message: &impl Encoding) -> Result<(), PeerError> {
+    let levels = Levels::starting_at(node.feature_level());
+    let prefix = [levels.prefix(), compression::offer(node.config.node.region()), evidence.prefix()].concat();
     connection.writer.send_bytes(&message.encode(prefix)).await
 }
 
-/// Also returns whether the frames after the handshake are compressed.
-async fn receive_with_levels<T: Encoding>(node: &Node, connection: &mut Connection) -> Result<(T, Levels, bool), PeerError> {
+async fn receive<T: Encoding>(node: &Node, connection: &mut Connection) -> Result<Received<T>, PeerError> {
     let frame = connection.reader.receive_bytes().await?;
     let levels = Levels::of_frame(&frame);
     connection.level = levels.highest;
-    let compresses = compression::is_agreed(node.config.node.region(), Levels::rest(&frame));
-    Ok((T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?, levels, compresses))
+    Ok(Received {
+        message: T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?,
+        levels,
+        compresses: compression::is_agreed(node.config.node.region(), Levels::rest(&frame)),
+        evidence: Evidence::parse(compression::after_offer(Levels::rest(&frame))).unwrap_or_default(),
+    })
 }
 
 fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String> {
@@ -120,6 +159,7 @@ fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String
 
 fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
     let (name, address) = (&node.config.cluster_name, &node.config.node.peer_address);
+    node.may_connect()?;
     if hello.purpose == Purpose::Region && hello.to.is_none() {
         // Only a namespace that is linked to the caller's region accepts its changes.
         return Ok(());
@@ -138,6 +178,8 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
         return Err(format!("wrong cluster ID: {address} is in {}, not {}", display_cluster(&ours), display_cluster(&theirs)));
     }
     match hello.to {
+        // The other groups may not have the address of the node that would found the replica set.
+        None if hello.purpose == Purpose::Calls && hello.cluster.is_none() => node.check_not_lost_group(),
         None if hello.purpose == Purpose::Calls => Ok(()),
         Some(to) if to != node.id => Err(format!("wrong node ID: {address} is {}, not {to}; it was wiped or replaced", node.id)),
         Some(_) if node.standing() == Standing::HasData => Err(format!("{address} has standalone data and cannot join a replica set")),
@@ -148,18 +190,25 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
 
 pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Connection, Hello), PeerError> {
     let mut connection = secure(&node.config, socket, None).await?;
-    let hello = receive_with_levels::<Hello>(node, &mut connection).await;
+    let hello = receive::<Hello>(node, &mut connection).await;
     if matches!(hello, Err(PeerError::Authentication)) {
         connection.writer.reject().await;
     }
-    let (hello, levels, compresses) = hello?;
-    let admitted = admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
+    let Received { message: hello, levels, compresses, evidence } = hello?;
+    // This must have the caller's previous address.
+    let own_evidence = node.evidence_for(hello.purpose, hello.to.map(|_| hello.from));
+    let mut admitted = admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
+    if admitted.is_ok() && hello.to.is_some() {
+        admitted = node.learn_address(hello.from, &hello.address);
+    }
     if let (Ok(()), Some(_), Some(cluster)) = (&admitted, hello.to, hello.cluster) {
         node.adopt_cluster(cluster);
-        node.learn_address(hello.from, &hello.address);
         node.learn_level(hello.from, levels.highest);
     }
-    send_with_levels(node, &mut connection, &admitted.clone().map(|()| node.welcome())).await?;
+    if admitted.is_ok() && (hello.to.is_some() || node.may_be_other_group(&hello.address)) {
+        node.weigh(evidence);
+    }
+    send(node, &mut connection, &own_evidence, &admitted.clone().map(|()| node.welcome())).await?;
     connection.set_between_regions(compresses);
     admitted.map(|()| (connection, hello)).map_err(PeerError::Refused)
 }

@@ -58,7 +58,7 @@ struct Session {
 impl Session {
     /// Returns `Ok` once the link is dropped.
     async fn run(&self, first: &mut Option<(Call, Responder)>, calls: &mut mpsc::Receiver<(Call, Responder)>) -> Result<(), PeerError> {
-        let (Connection { mut reader, mut writer, level }, welcome) = dial_member(&self.node, self.target, Purpose::Calls).await?;
+        let (Connection { mut reader, mut writer, level, .. }, welcome) = dial_member(&self.node, self.target, Purpose::Calls).await?;
         let waiting_since = Cell::new(now());
         let send = async {
             while let Some((call, responder)) = if first.is_some() { first.take() } else { calls.recv().await } {
@@ -78,6 +78,7 @@ impl Session {
         let receive = async {
             loop {
                 let reply: Reply = reader.receive().await?;
+                self.node.check_connection(self.target, &welcome.info.peer_address)?;
                 let (stamp, responder) = self.sent.borrow_mut().pop_front().ok_or(PeerError::Unexpected)?;
                 if let (Some(stamp), Reply::Appended(appended @ (Appended::Accepted | Appended::Conflict))) = (stamp, &reply) {
                     let promised = Duration::from_millis(welcome.election_ms.into());

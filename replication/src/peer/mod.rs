@@ -2,6 +2,7 @@
 
 mod broadcast;
 mod compression;
+pub(crate) mod evidence;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod levels;

@@ -91,6 +91,9 @@ impl Server {
             node.raft_started().await;
         }
         if hello.purpose == Purpose::Snapshot {
+            if !node.has_confirmed_identity() {
+                return Err(PeerError::Closed);
+            }
             return Box::pin(snapshot::receive(node, connection, hello.from)).await;
         }
         let Connection { reader, mut writer, .. } = connection;
@@ -108,8 +111,13 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
     if !call.is_valid(hello.from) || hello.to.is_none() && !is_own_join {
         return Err(PeerError::Malformed("the request is inconsistent or not allowed on this connection"));
     }
+    if hello.to.is_some() {
+        node.check_connection(hello.from, &hello.address)?;
+    }
     let is_heartbeat = matches!(call, Call::Heartbeat(_));
     Ok(match call {
+        // The original may have left this leader's term. The leader tries again.
+        Call::Append(_) | Call::Heartbeat(_) if !node.has_confirmed_identity() => return Err(PeerError::Closed),
         Call::Append(append) | Call::Heartbeat(append) => {
             let vote = append.vote;
             let is_known = is_heartbeat && node.leadership.follows(vote);
@@ -121,7 +129,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             Reply::Appended(appended)
         }
         // A vote that waited for a stalled disk would hold up the pings behind it.
-        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_store() => {
+        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_store() || !node.may_elect(ballot.last) => {
             Reply::Voted { vote: node.vote(), granted: false, last: node.log.state().tail.position }
         }
         Call::Vote(ballot) => node.raft().vote(ballot).await.ok_or(PeerError::Closed)?,

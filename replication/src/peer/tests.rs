@@ -1,8 +1,9 @@
 //! Seeded fuzzing of the frame, message and peer list parsers.
 
-use super::PeerError;
+use super::evidence::{Evidence, Location, Sighting};
 use super::frame::{Cipher, Connection};
 use super::message::{Append, Call, Hello, Reply, SnapshotOffer};
+use super::{PeerError, compression};
 use crate::encoding::Encoding;
 use crate::log::record::{Body, Command, Entry, Fragment, Membership, Position, Record, StoredSnapshot, Vote};
 use crate::{MemberId, NodeInfo, Payload, parse_peers};
@@ -73,6 +74,22 @@ fn altered_messages_are_refused_or_consistent() {
         }
     }
     assert!((100..3900).contains(&accepted), "{accepted}");
+}
+
+#[test]
+fn evidence_is_found_after_any_offer_and_skipped_by_older_decoders() {
+    let sighting = Sighting { location: Location { address: "east.example:7379".into(), index: 3 }, synced_index: 4 };
+    let evidence = Evidence { run_id: 1, cluster: Some([2; 32]), sighting: Some(sighting), ..Evidence::default() };
+    let parse = |frame: &[u8]| Evidence::parse(compression::after_offer(frame));
+    for region in [None, Some("east")] {
+        let frame = Call::Ping.encode([compression::offer(region), evidence.prefix()].concat());
+        assert_eq!(parse(&frame).as_ref(), Some(&evidence));
+        assert_eq!(Call::decode(&frame), Some(Call::Ping));
+        assert_eq!(parse(&Call::Ping.encode(compression::offer(region))), None);
+        for altered in mutations(&frame).filter_map(|bytes| parse(&bytes)) {
+            assert_eq!(parse(&altered.prefix()), Some(altered));
+        }
+    }
 }
 
 #[test]

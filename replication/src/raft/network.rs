@@ -94,6 +94,8 @@ impl Client {
             Ballot { vote: request.vote.into(), last: position(request.last_log_id), pre_vote, transfer: request.leadership_transfer };
         match self.node.call(self.target, Call::Vote(ballot)).await.map_err(unreachable)? {
             Reply::Voted { vote, granted, last } => {
+                // The handshake for this very request may have shown that this node is a copy.
+                let granted = granted && self.node.may_elect(position(request.last_log_id));
                 Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: log_id(last) })
             }
             _ => Err(unreachable(PeerError::Unexpected)),
