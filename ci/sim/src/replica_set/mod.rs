@@ -35,6 +35,8 @@ const HOUR_MS: i64 = 3_600_000;
 const STEP_NS: u64 = 50_000;
 const DELAY_NS_MAX: u64 = MS / 2;
 const BURST_INTERVAL_NS: u64 = 40 * MS;
+/// New nodes listen for about this long before they found a replica set.
+const LISTEN_NS: u64 = 500 * MS;
 const FAULTS_PER_SEED: usize = 9;
 const VERIFICATIONS_PER_SEED: usize = 20;
 /// How long the replica set may take to recover once the faults have ended.
@@ -111,9 +113,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut
     run_world(seed, bug, report, |world| match scenario {
         Scenario::Random => world.run_random_faults(),
         Scenario::LostLeader => {
-            world.run_until(300 * MS)?;
+            world.run_until(LISTEN_NS + 300 * MS)?;
             world.cut_off_leader();
-            world.run_until(1100 * MS)
+            world.run_until(LISTEN_NS + 1100 * MS)
         }
     })
 }
@@ -123,7 +125,7 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut
 pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
     run_world(seed, None, report, |world| {
         world.preempt_one_in = 3;
-        world.run_until(600 * MS)?;
+        world.run_until(LISTEN_NS + 600 * MS)?;
         world.history.is_busy = true;
         for _ in 0..VERIFICATIONS_PER_SEED {
             world.leader().into_iter().for_each(|leader| world.verify(leader));
@@ -214,6 +216,7 @@ impl World {
     }
 
     fn run_random_faults(&mut self) -> Result<(), String> {
+        self.run_until(LISTEN_NS)?;
         for _ in 0..FAULTS_PER_SEED {
             let delay_ns = if self.rng.one_in(4) { 0 } else { self.rng.below(700 * MS) };
             let at_ns = self.network.now_ns() + delay_ns;

@@ -3,11 +3,14 @@
 //! After every scheduler step, at most one group may serve a partition. When the faults end, every move must complete, the members of
 //! each group must have equal digests, no copy may be left behind, and the clients' history must be linearizable.
 
+mod identity;
 mod recovery;
 pub(super) mod regions;
 mod scaling;
 pub(super) mod workload;
 
+#[doc(hidden)]
+pub use identity::{Mishap, run_mishap};
 pub use recovery::{run_clock_reset, run_replacement};
 pub use regions::run_regions;
 pub use scaling::{Cost, measure_cost};

@@ -71,7 +71,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn members(&self, group: u16) -> Vec<usize> {
+    pub(super) fn members(&self, group: u16) -> Vec<usize> {
         (0..self.groups.len()).filter(|node| self.groups[*node] == group).collect()
     }
 
@@ -88,21 +88,25 @@ impl Cluster {
         Err(format!("the last reply to {line} was {reply:?}"))
     }
 
-    fn retry_on_leader(&mut self, group: u16, line: &str, expected: &str) -> Result<(), String> {
+    pub(super) fn retry_on_leader(&mut self, group: u16, line: &str, expected: &str) -> Result<(), String> {
         self.retry_until(|cluster| cluster.leader(group).map(|(node, _)| node), line, expected)
     }
 
-    fn lose(&mut self, group: u16) -> Vec<usize> {
+    pub(super) fn lose(&mut self, group: u16) -> Vec<usize> {
         let nodes = self.members(group);
-        for &node in &nodes {
-            self.world.crash(node, true);
-            self.world.nodes[node].start_ns = u64::MAX;
-        }
+        self.power_off(&nodes);
         nodes
     }
 
+    pub(super) fn power_off(&mut self, nodes: &[usize]) {
+        for &node in nodes {
+            self.world.crash(node, true);
+            self.world.nodes[node].start_ns = u64::MAX;
+        }
+    }
+
     /// Founds the group again on a new node, which may restart before it has taken over.
-    fn replace(&mut self, group: u16, name: &str) -> Result<(), String> {
+    pub(super) fn replace(&mut self, group: u16, name: &str) -> Result<(), String> {
         let seeds = self.processes().map(|(node, _)| PeerSource::Address(peer_address(node))).collect();
         let node = self.add_node(group, 1, Mix::Idle);
         let discovery = &mut self.world.nodes[node].config.discovery;

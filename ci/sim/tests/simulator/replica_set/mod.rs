@@ -1,5 +1,6 @@
 //! Replica sets under faults. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the number of seeds.
 
+mod identity;
 mod liveness;
 mod regions;
 mod sharding;
