@@ -148,6 +148,13 @@ groups:
         annotations:
           summary: "The member {{ $labels.peer }} has the problem {{ $labels.problem }}"
           description: "`corewheel status` on any node names the remedy. Do not restart other members meanwhile."
+      - alert: CorewheelMemberSettingsDiffer
+        expr: corewheel_raft_differing_settings > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The members in the replica set of {{ $labels.instance }} have different limits or policies"
+          description: "What data survives depends on which member leads. `corewheel status` names the settings."
       - alert: CorewheelMemberCatchingUp
         expr: max by (job, peer) (corewheel_raft_member_problem{problem=~"learner|lagging"}) == 1
         for: 5m

@@ -32,6 +32,8 @@ pub use api::groups::{
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 #[doc(hidden)]
+pub use api::profile::{Capacity, LargerVoter, Profile};
+#[doc(hidden)]
 pub use api::providers::{FoundPeers, PeerProvider};
 #[doc(hidden)]
 pub use api::region::{REGION_TAG, STALENESS_KEY, check_region};

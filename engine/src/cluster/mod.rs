@@ -2,6 +2,7 @@
 //!
 //! Everything here derives from the replication shard's [`Status`]. The data path is in [`crate::replica_set`].
 
+mod differences;
 mod failover;
 pub mod forward;
 pub(crate) mod report;

@@ -1,6 +1,6 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
-use super::{ClusterView, Node};
+use super::{ClusterView, Node, differences};
 use config::replica_set::topology;
 use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
@@ -83,6 +83,7 @@ pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
         follower_info(status, node.replica_set().is_loading(), text);
     }
     raft_info(status, text);
+    profile_info(status, text);
     let _ = write!(text, "replica_set_feature_level:{}\r\n", status.feature_level);
     node.sharding_info(text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
@@ -136,6 +137,26 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
     }
 }
 
+/// Rows for what is wrong with the members' configuration.
+fn profile_info(view: &ClusterView, text: &mut Vec<u8>) {
+    let differences = differences::find(view);
+    let rows = differences.iter().flat_map(|(setting, values)| values.iter().map(move |(peer, value)| (setting, peer, value)));
+    for (index, (setting, peer, value)) in rows.enumerate() {
+        // A comma would end the subfield.
+        let value = value.replace(',', " ");
+        let _ = write!(text, "replica_set_difference{index}:setting={setting},peer={peer},value={value}\r\n");
+    }
+    for (index, Member { id, info, .. }) in view.members.iter().enumerate() {
+        if view.diagnosis.undersized.contains(id) {
+            let _ = write!(text, "replica_set_undersized{index}:peer={}\r\n", info.peer_address);
+        }
+        // `INFO server` has this node's own certificates.
+        if *id != view.id && view.diagnosis.profiles.get(id).is_some_and(|profile| profile.has_expired_certificate) {
+            let _ = write!(text, "replica_set_expired_certificate{index}:peer={}\r\n", info.peer_address);
+        }
+    }
+}
+
 fn problem_name(view: &ClusterView, id: MemberId) -> String {
     view.diagnosis.problems.get(&id).map_or_else(|| "none".to_owned(), name)
 }
@@ -153,6 +174,7 @@ pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
         (catalog::RAFT_TERM, status.term),
         (catalog::RAFT_VOTERS, voters as u64),
         (catalog::RAFT_VOTERS_ALIVE, alive as u64),
+        (catalog::RAFT_DIFFERING_SETTINGS, differences::find(status).len() as u64),
         (catalog::RAFT_COMMIT_INDEX, status.commit_index),
         (catalog::RAFT_APPLIED_INDEX, status.applied_index),
         (catalog::RAFT_LOG_BYTES, status.log_bytes),

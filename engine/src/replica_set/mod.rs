@@ -5,6 +5,7 @@
 //! See `docs/internals/replica-data-path.md`.
 
 mod access;
+mod capacity;
 mod clock;
 mod context;
 mod digest;
@@ -65,6 +66,8 @@ struct CoreProgress {
     is_leading: AtomicBool,
     /// The latest timestamp in its partitions' log, as of the last promotion.
     logged_ms: AtomicU64,
+    /// Its shard's memory at the promotion, or when a larger voter became unavailable after that.
+    held_bytes: AtomicU64,
 }
 
 impl ReplicaSet {

@@ -177,9 +177,10 @@ impl Context<'_> {
         self.member.confirmations.placeholders.is_empty() && !has_snapshot
     }
 
-    /// Publishes the log index and the latest timestamp that a new term continues from.
+    /// Publishes the log index, the size of the data and the latest timestamp that a new term continues from.
     pub(crate) fn publish_position(&mut self) {
         self.publish_index();
+        self.publish_held_bytes();
         let (_, latest_ms) = self.replayed_clocks();
         self.set.progress(self.id).logged_ms.store(latest_ms, SeqCst);
     }

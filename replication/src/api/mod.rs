@@ -7,6 +7,7 @@ pub(crate) mod config;
 pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod message;
+pub(crate) mod profile;
 pub(crate) mod providers;
 pub(crate) mod region;
 pub(crate) mod status;

@@ -1,8 +1,9 @@
 //! What the engine and the replication shard tell each other about the health of a node.
 
 use super::handle::{Input, lock};
+use super::profile::{Profile, Voter};
 use crate::{AdminError, AdminReply, Detector, Handle, MemberId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -112,19 +113,27 @@ pub struct Diagnosis {
     pub not_ready: Option<&'static str>,
     /// Whether this node may lack committed entries, so that it cannot lead even with a majority.
     pub has_untrusted_log: bool,
+    /// The last profile of each member that has reported one, including this node.
+    pub profiles: BTreeMap<MemberId, Arc<Profile>>,
+    /// The voters that cannot hold the data, although another can.
+    pub undersized: BTreeSet<MemberId>,
+    /// The other voters, except those of a release without profiles.
+    pub(crate) other_voters: Vec<Voter>,
     /// When this is out of date, on the shard's clock.
     pub(crate) expires_ns: Option<u64>,
 }
 
 impl Default for Diagnosis {
     fn default() -> Diagnosis {
-        let (problems, clock_offsets_ms) = Default::default();
         Diagnosis {
             problem: None,
-            problems,
-            clock_offsets_ms,
+            problems: BTreeMap::new(),
+            clock_offsets_ms: BTreeMap::new(),
             not_ready: Some("the Raft log is being opened"),
             has_untrusted_log: false,
+            profiles: BTreeMap::new(),
+            undersized: BTreeSet::new(),
+            other_voters: Vec::new(),
             expires_ns: None,
         }
     }
@@ -156,6 +165,7 @@ pub(crate) struct Vitals {
     pub(crate) limits: OnceLock<Supervision>,
     pub(crate) cores: Box<[CoreVitals]>,
     pub(crate) diagnosis: Mutex<Arc<Diagnosis>>,
+    pub(crate) profile: Mutex<Option<Arc<Profile>>>,
     /// The last reading of the system clock that agreed with the voters'.
     pub(crate) trusted_ms: AtomicU64,
     pub(crate) is_elected: AtomicBool,

@@ -1,6 +1,7 @@
 //! One member of a replica set: the state that its tasks share. Each submodule keeps its own part private.
 
 mod admin;
+mod capacity;
 mod clocks;
 pub(crate) mod compaction;
 mod cores;
@@ -53,6 +54,7 @@ pub(crate) struct Node {
     pub(crate) ticked: Signal,
     ticker: ticker::Ticker,
     supervisor: supervisor::Supervisor,
+    profiles: capacity::PeerProfiles,
     /// Set once the node has a cluster ID.
     raft: OnceCell<Raft>,
     /// Present while the cores lead.

@@ -130,11 +130,13 @@ impl Peer {
     async fn ping(&self, node: &Node, id: MemberId) {
         let sent = now();
         self.awaited_since.set(self.awaited_since.get().or(Some(sent)));
+        let profile = self.link.call(Call::Profile);
         let reply = match self.link.call(Call::Examine).await {
             Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
             reply => reply,
         };
         node.raise_member_watermark(id, node.leadership.matched(id).min(node.log.state().commit));
+        node.learn_profile(id, profile.await);
         let (progress, condition, was_removed) = match reply {
             Ok(Reply::Pong { progress, you_were_removed }) => (progress, None, you_were_removed),
             Ok(Reply::Examined { progress, you_were_removed, condition }) => (progress, Some(*condition), you_were_removed),

@@ -85,6 +85,7 @@ impl Shard {
             ticked: Default::default(),
             ticker: Ticker::new(),
             supervisor: Default::default(),
+            profiles: Default::default(),
             raft: Default::default(),
             proposer: Default::default(),
             admin: Default::default(),
@@ -144,6 +145,7 @@ impl Node {
         }
         spawn(self.clone().maintain_membership());
         spawn(self.clone().give_way_when_impaired());
+        spawn(self.clone().give_way_when_undersized());
         if let Some(bound) = self.config.node.staleness_max() {
             spawn(self.clone().track_freshness(bound));
         }

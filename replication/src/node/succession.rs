@@ -31,7 +31,11 @@ impl Node {
             let observed = timeout(election, self.ping(id)).await?.filter(|observed| observed.progress.can_lead)?;
             Some((id, observed.condition.is_some_and(|condition| u128::from(condition.stalled_ms) >= election.as_millis() / 2)))
         });
-        let fit: Vec<(MemberId, bool)> = join_all(pings).await.into_iter().flatten().collect();
+        let ready: Vec<(MemberId, bool)> = join_all(pings).await.into_iter().flatten().collect();
+        let (fit, undersized): (Vec<_>, Vec<_>) = ready.into_iter().partition(|&(id, _)| self.larger_successor(id).is_none());
+        if let ([], [(id, _), ..]) = (&fit[..], &undersized[..]) {
+            return refuse(format!("{id} cannot lead: the data exceeds its maxmemory and disk-limit; give all members the same limits"));
+        }
         match (fit.iter().map(|&(_, is_slow)| is_slow).min(), wanted) {
             (Some(best), _) => Ok(fit.into_iter().filter(|&(_, is_slow)| is_slow == best).map(|(id, _)| id).collect()),
             (None, None) => refuse("no other voter is ready to lead"),

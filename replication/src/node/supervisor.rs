@@ -87,6 +87,8 @@ pub(super) struct Supervisor {
     problem: Cell<Option<Problem>>,
     /// When this node last had a problem that makes a leader give way.
     impaired_at: Cell<Option<Instant>>,
+    /// When it last could not hold the data that another voter could.
+    undersized_at: Cell<Option<Instant>>,
     /// Whether it has caught up since it started, in a replica set that could lose a voter.
     has_settled: Cell<bool>,
 }
@@ -115,6 +117,9 @@ impl Node {
         }
         if self.impairment().is_some() {
             self.supervisor.impaired_at.set(Some(now()));
+        }
+        if self.is_undersized(self.id) {
+            self.supervisor.undersized_at.set(Some(now()));
         }
         self.supervisor.has_settled.update(|settled| settled || !self.awaits_promotion(self.id) && self.unsettled().is_none());
     }
@@ -216,15 +221,17 @@ impl Node {
     /// and gives way.
     pub(super) fn may_campaign(&self) -> bool {
         let is_last_resort = self.supervisor.watches.borrow().leaderless.stalled >= self.call_timeout();
-        self.can_lead() && !self.was_impaired_within(self.call_timeout() * 2) || self.can_win() && is_last_resort
+        let is_fit = self.can_lead() && !self.was_impaired_within(self.call_timeout() * 2) && self.larger_successor(self.id).is_none();
+        is_fit || self.can_win() && is_last_resort
     }
 
     pub(crate) fn condition(&self) -> Condition {
+        let unfit_at = self.supervisor.impaired_at.get().max(self.supervisor.undersized_at.get());
         Condition {
             problem: self.supervisor.problem.get(),
             stalled_ms: self.supervisor.watches.borrow().longest_stall().as_millis() as u64,
             can_store: self.can_store(),
-            is_recovering: self.was_impaired_within(self.supervision().stall * RECOVERY_STALLS),
+            is_recovering: unfit_at.is_some_and(|at| now() - at < self.supervision().stall * RECOVERY_STALLS),
             serving_term: self.serving_term(),
             wall_ms: self.platform.wall_ms(),
         }

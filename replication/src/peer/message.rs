@@ -2,7 +2,7 @@
 //! [`Call::level`] keeps it from older peers.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
-use crate::{AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem};
+use crate::{AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem, Profile};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::wal::FeatureLevel;
 use std::rc::Rc;
@@ -121,6 +121,7 @@ pub(crate) enum Call {
     /// Asks for the commit index of a leader that holds its lease.
     ReadIndex,
     Silences,
+    Profile,
 }
 
 impl Call {
@@ -130,6 +131,7 @@ impl Call {
             Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
             Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => FeatureLevel::V4,
+            Call::Profile => FeatureLevel::V6,
         }
     }
 
@@ -141,7 +143,7 @@ impl Call {
             Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
-            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences => true,
+            Call::Examine | Call::Intervene { .. } | Call::ReadIndex | Call::Silences | Call::Profile => true,
         }
     }
 }
@@ -185,6 +187,7 @@ pub(crate) enum Reply {
     Examined { progress: Progress, you_were_removed: bool, condition: Box<Condition> },
     ReadIndex(Option<u64>),
     Silences(Silences),
+    Profile(Option<Box<Profile>>),
 }
 
 /// The milliseconds since each member last answered the sender.

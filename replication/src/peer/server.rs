@@ -145,6 +145,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             you_were_removed: node.was_removed(hello.from),
             condition: Box::new(node.condition()),
         },
+        Call::Profile => Reply::Profile(node.profile_of(node.id).as_deref().cloned().map(Box::new)),
         Call::ReadIndex => Reply::ReadIndex(node.read_index()),
         Call::Silences => Reply::Silences(node.silences()),
         Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),

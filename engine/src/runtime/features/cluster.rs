@@ -23,6 +23,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_cluster(&mut self) {
         let Some(status) = self.shared.cluster_status() else { return };
         member!(self).report_health(self.txn.running_script(u64::MAX).map(|(_, age_ms)| u64::MAX - age_ms));
+        if self.id == CoreId(0) {
+            self.report_profile();
+        }
         if self.shared.cluster.detect_isolation(self.id, &status, self.now.monotonic) {
             disconnect(&mut self.clients, needs_majority);
         }

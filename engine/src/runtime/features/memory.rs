@@ -101,7 +101,7 @@ impl<K: Kernel> Core<K> {
         }
         let (now, fixed_bytes) = (self.now_ms(), self.memory.fixed_bytes);
         // A replica keeps what its primary keeps, and never evicts.
-        let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.executor.settings.memory_bytes_max };
+        let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.primary_bytes_max() };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), fixed_bytes, now);
         if !self.is_loading() || self.spiller.is_some() {

@@ -286,6 +286,24 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// The memory limit of a standalone primary or a leader; zero for none.
+    pub(crate) fn primary_bytes_max(&mut self) -> u64 {
+        if !self.member.is_member() {
+            return self.executor.settings.memory_bytes_max;
+        }
+        let fixed_bytes = self.shared.memory_accounts.fixed_bytes() as u64;
+        member!(self).memory_bytes_max(fixed_bytes)
+    }
+
+    /// Publishes what the other members compare with their own configuration.
+    pub(crate) fn report_profile(&self) {
+        let shared = &self.shared;
+        let unspillable_bytes = (!shared.spill.has_relief()).then(|| shared.memory_accounts.charged_bytes() as u64);
+        let now_s = (self.now.wall.0 / 1000) as i64;
+        let has_expired_certificate = shared.certificates.get().iter().any(|(_, expiry_s)| *expiry_s <= now_s);
+        shared.replica_set.report_profile(&self.executor.settings, unspillable_bytes, has_expired_certificate);
+    }
+
     /// Whether a request must wait for the gate to change. If only its reply must wait, this arranges that.
     pub(crate) fn waits_for_leadership(&mut self, id: ConnId, request: &Request) -> bool {
         if !self.member.may_hold() {

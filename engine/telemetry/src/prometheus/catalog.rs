@@ -140,6 +140,8 @@ metrics! {
     RAFT_TERM: Gauge "corewheel_raft_term" [] "Current Raft term.";
     RAFT_VOTERS: Gauge "corewheel_raft_voters" [] "Voting members.";
     RAFT_VOTERS_ALIVE: Gauge "corewheel_raft_voters_alive" [] "Voting members that answer this node.";
+    RAFT_DIFFERING_SETTINGS: Gauge "corewheel_raft_differing_settings" []
+        "Settings that decide what data survives and differ between the members.";
     RAFT_COMMIT_INDEX: Gauge "corewheel_raft_commit_index" [] "Last log index known to be committed.";
     RAFT_APPLIED_INDEX: Gauge "corewheel_raft_applied_index" [] "Last log index applied by all cores.";
     RAFT_LOG_BYTES: Gauge "corewheel_raft_log_bytes" [] "Size of the Raft log on disk.";
