@@ -1,6 +1,7 @@
 //! What the replication shard needs from its environment. [`Host`](crate::Host) and the simulator implement it.
 
 use std::io;
+use std::ops::Range;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::pin::Pin;
@@ -56,6 +57,16 @@ pub trait Disk {
     fn sync_dir<'a>(&'a self, path: &'a Path) -> Pending<'a, ()>;
     /// The names in a directory, sorted.
     fn list<'a>(&'a self, path: &'a Path) -> Pending<'a, Vec<String>>;
+    /// Allocates a range of a file, if the file system can, so that writing it needs no more space. Creates the file if it is missing.
+    #[doc(hidden)]
+    fn allocate<'a>(&'a self, _path: &'a Path, _range: Range<u64>) -> Pending<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+    /// The space left for files in a directory.
+    #[doc(hidden)]
+    fn free_bytes<'a>(&'a self, _path: &'a Path) -> Pending<'a, u64> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
 }
 
 /// An open file.

@@ -100,9 +100,9 @@ impl ClusterView {
         Some(ClusterView { status, diagnosis: set.diagnosis()?, feature_level: set.raft().feature_level().get() })
     }
 
-    /// Whether this node leads and can complete writes.
+    /// Whether this node leads and answers requests. With a full disk, it stays only if it has no successor, and then serves reads.
     pub(crate) fn is_serving(&self) -> bool {
-        self.role == Role::Leader && !self.diagnosis.problem.is_some_and(Problem::stops_writes)
+        self.role == Role::Leader && !self.diagnosis.problem.is_some_and(|problem| problem.stops_writes() && problem != Problem::DiskFull)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::Context;
 use super::member::{Role, Transition};
-use replication::Problem;
 
 /// What keeps a core from serving although its event loop runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +23,7 @@ impl Context<'_> {
         }
         if self.member.role == Role::Leader {
             // Without a successor the leader stays. Like a standalone server, it then rejects writes and serves reads.
-            let is_full = self.set.raft().diagnosis(None).problem == Some(Problem::DiskFull);
+            let is_full = self.set.raft().diagnosis(None).lacks_disk_space;
             self.state.wal_buffer.set_raft_log_full(is_full);
         }
     }

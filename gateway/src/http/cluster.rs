@@ -64,7 +64,7 @@ pub(super) struct Finalize {
     dry_run: bool,
 }
 
-/// Leader probe for load balancers. Returns 503 unless this node leads its replica set and can complete writes.
+/// Leader probe for load balancers. Returns 503 unless this node leads its replica set and can serve.
 #[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
 pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
     let Some(status) = answer::bytes(pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else {

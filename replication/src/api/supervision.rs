@@ -113,6 +113,8 @@ pub struct Diagnosis {
     pub not_ready: Option<&'static str>,
     /// Whether this node may lack committed entries, so that it cannot lead even with a majority.
     pub has_untrusted_log: bool,
+    /// This node or every majority has a full disk, so a leader must refuse writes.
+    pub lacks_disk_space: bool,
     /// The last profile of each member that has reported one, including this node.
     pub profiles: BTreeMap<MemberId, Arc<Profile>>,
     /// The voters that cannot hold the data, although another can.
@@ -131,6 +133,7 @@ impl Default for Diagnosis {
             clock_offsets_ms: BTreeMap::new(),
             not_ready: Some("the Raft log is being opened"),
             has_untrusted_log: false,
+            lacks_disk_space: false,
             profiles: BTreeMap::new(),
             undersized: BTreeSet::new(),
             other_voters: Vec::new(),

@@ -3,8 +3,10 @@
 use super::uring::DirectFile;
 use crate::platform::{Disk, File, Pending};
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::statvfs;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,12 +38,16 @@ fn create(path: &Path, preallocate: u64) -> io::Result<fs::File> {
     let flags = if preallocate > 0 { libc::O_DSYNC } else { 0 };
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).custom_flags(flags).open(path)?;
     if preallocate > 0 {
-        match fallocate(&file, FallocateFlags::empty(), 0, preallocate as i64) {
-            Ok(()) | Err(nix::Error::EOPNOTSUPP) => {}
-            Err(error) => return Err(error.into()),
-        }
+        allocate(&file, 0..preallocate)?;
     }
     Ok(file)
+}
+
+fn allocate(file: &fs::File, range: Range<u64>) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), range.start as i64, (range.end - range.start) as i64) {
+        Ok(()) | Err(nix::Error::EOPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 impl Disk for HostDisk {
@@ -63,6 +69,17 @@ impl Disk for HostDisk {
                 return Ok(Box::new(direct) as _);
             }
             Ok(Box::new(BufferedFile { disk: self.clone(), file: Arc::new(file) }) as _)
+        })
+    }
+
+    fn allocate<'a>(&'a self, path: &'a Path, range: Range<u64>) -> Pending<'a, ()> {
+        self.on_path(path, |path| allocate(&OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?, range))
+    }
+
+    fn free_bytes<'a>(&'a self, path: &'a Path) -> Pending<'a, u64> {
+        self.on_path(path, |path| {
+            let space = statvfs(&path)?;
+            Ok(space.blocks_available() * space.fragment_size())
         })
     }
 

@@ -107,6 +107,12 @@ impl Index {
         Some(segment)
     }
 
+    /// The size of all that [`Index::pop_obsolete`] would remove.
+    pub(crate) fn obsolete_bytes(&self, purged: u64) -> u64 {
+        let closed = self.segments.iter().take(self.segments.len().saturating_sub(1));
+        closed.take_while(|indexed| indexed.highest_index <= purged).map(|indexed| indexed.bytes).sum()
+    }
+
     /// Approximately the disk space of the entries after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let Some(first) = self.find(index + 1) else { return 0 };

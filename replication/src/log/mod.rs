@@ -8,6 +8,7 @@ mod index;
 pub(crate) mod record;
 pub(crate) mod recovery;
 pub(crate) mod segment;
+mod space;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -36,6 +37,8 @@ enum Queued {
     Record(Record),
     /// Runs once all earlier records are durable.
     Callback(Box<dyn FnOnce()>),
+    /// Ends a [`Log::sync`]. The records before it are written even on a full disk.
+    Sync(tokio::sync::oneshot::Sender<()>),
     /// Starts a segment with these records.
     Rotate(Vec<Record>),
 }
@@ -47,7 +50,7 @@ pub(crate) struct WriterStats {
     pub(crate) synced_index: u64,
     /// The index of the newest snapshot whose record is durable.
     pub(crate) snapshot_index: u64,
-    /// The writer is waiting for space for a new segment.
+    /// There is no space for a new segment.
     pub(crate) disk_full: bool,
 }
 
@@ -85,6 +88,7 @@ pub(crate) struct Log {
     queue: RefCell<VecDeque<Queued>>,
     unsynced_bytes: Cell<usize>,
     stats: Cell<WriterStats>,
+    space: space::Space,
     work: Signal,
 }
 
@@ -128,6 +132,7 @@ impl Log {
             queue: RefCell::default(),
             unsynced_bytes: Cell::new(0),
             stats: Cell::new(stats),
+            space: space::Space::default(),
             work: Signal::default(),
         };
         Ok((log, NextSegment { number, first_frame: next_frame }))
@@ -151,6 +156,16 @@ impl Log {
 
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         self.index.borrow().bytes_after(index)
+    }
+
+    /// The size of the segments that a purge up to `index` would make obsolete.
+    pub(crate) fn obsolete_bytes(&self, index: u64) -> u64 {
+        self.index.borrow().obsolete_bytes(index)
+    }
+
+    /// Whether a vote, the record of a snapshot, startup or shutdown waits for the writer.
+    fn has_awaited_records(&self) -> bool {
+        self.queue.borrow().iter().any(|item| matches!(item, Queued::Sync(_)))
     }
 
     fn enqueue(&self, item: Queued) {
@@ -192,7 +207,7 @@ impl Log {
         let commit = self.state().commit;
         self.push(Record::Commit(commit)).expect("the log covers its commit index");
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        self.on_synced(move || sender.send(()).unwrap_or_default());
+        self.enqueue(Queued::Sync(sender));
         if receiver.await.is_err() {
             // The writer failed, which stops the shard.
             std::future::pending::<()>().await;

@@ -116,7 +116,12 @@ impl SegmentWriter {
         let (temporary, path) = (dir.join("segment.tmp"), dir.join(file_name(new.number)));
         // If a leftover file cannot be removed, creation reports it.
         let _ = disk.remove(&temporary).await;
-        let file = disk.create(&temporary, new.preallocate).await.map_err(Error::io("create", &temporary))?;
+        let created = disk.create(&temporary, new.preallocate).await;
+        if created.is_err() {
+            // A failed allocation may keep all the space that was free.
+            let _ = disk.remove(&temporary).await;
+        }
+        let file = created.map_err(Error::io("create", &temporary))?;
         let key_number = codec.key_number();
         let header = SegmentHeader {
             kind: SegmentKind::Log,
@@ -165,10 +170,18 @@ impl SegmentWriter {
         [&header, stored, &[0; SEGMENT_HEADER_BYTES][..length - header.len() - stored.len()]].concat()
     }
 
-    /// Writes one durable frame, and returns its range in the file.
-    pub(crate) async fn append(&mut self, records: &Vec<Record>, time_ms: u64) -> Result<Range<u64>, Error> {
+    /// Writes one durable frame, and returns its range in the file. `extend` allocates a range that ends past the preallocated space.
+    pub(crate) async fn append(
+        &mut self,
+        records: &Vec<Record>,
+        time_ms: u64,
+        extend: impl AsyncFnOnce(&Path, Range<u64>) -> Result<(), Error>,
+    ) -> Result<Range<u64>, Error> {
         let start = self.offset;
         let frame = self.frame(records, time_ms);
+        if self.offset > self.segment.header.room_bytes {
+            extend(&self.segment.path, start..self.offset).await?;
+        }
         self.file.write(start, frame).await.map_err(Error::io("write", &self.segment.path))?;
         Ok(start..self.offset)
     }

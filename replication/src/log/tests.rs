@@ -59,7 +59,7 @@ impl Sample {
         let mut records = vec![Record::State(Box::new(HardState { id, cluster: Some([1; 32]), vote, snapshot }))];
         records.extend(entries(2, 2, bodies).map(Record::Entry));
         records.iter().for_each(|record| state.apply(record).unwrap());
-        writer.append(&records, 2).await?;
+        writer.append(&records, 2, async |_, _| Ok(())).await?;
 
         let mut writer = SegmentWriter::create(&HostDisk::default(), &PlainCodec, &dir, new(2, 2), &state.preamble()).await?;
         // The truncation leaves one fragment of "superseded".
@@ -68,8 +68,8 @@ impl Sample {
         let mut splitter = Splitter::default();
         bodies.extend(["second", "uncommitted"].into_iter().flat_map(|text| fragments(&mut splitter, vec![payload(text)], 99)));
         records.extend(entries(3, 7, bodies).map(Record::Entry));
-        writer.append(&records, 3).await?;
-        writer.append(&vec![Record::Commit(10)], 4).await.map(drop)
+        writer.append(&records, 3, async |_, _| Ok(())).await?;
+        writer.append(&vec![Record::Commit(10)], 4, async |_, _| Ok(())).await.map(drop)
     }
 
     fn segment(&self, number: u64) -> PathBuf {

@@ -1,19 +1,21 @@
 //! The task that writes queued records, one synced frame at a time.
 
 use super::record::Record;
-use super::segment::{NewSegment, SegmentWriter};
+use super::segment::{NewSegment, SegmentWriter, file_name};
+use super::space::{Resumed, is_disk_full};
 use super::{Log, Queued, WriterStats};
 use crate::Error;
-use crate::runtime::{Signal, sleep, spawn, timeout};
-use std::io::ErrorKind;
+use crate::runtime::{Signal, spawn, timeout};
 use std::time::Duration;
 
 /// How long an idle log waits before it persists the commit index. That frame also proves that the one before it was synced, so
 /// later damage to entries is not mistaken for a torn write.
 const IDLE_DELAY: Duration = Duration::from_millis(50);
-const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
+/// The initial size of the segment that a start on a full disk creates.
+const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
 
-/// Where writing continues after recovery.
+/// Where writing continues.
+#[derive(Clone, Copy)]
 pub(crate) struct NextSegment {
     pub(super) number: u64,
     pub(super) first_frame: u64,
@@ -24,9 +26,8 @@ impl Log {
         (self.limits.fragment_bytes * 2).max(4096)
     }
 
-    async fn create_segment(&self, number: u64, first_frame: u64, preamble: &[Record]) -> Result<SegmentWriter, Error> {
-        // The margin holds the records that are already queued when the segment reaches its size.
-        let preallocate = (self.limits.segment_bytes * 5 / 4).next_multiple_of(4096);
+    async fn create_segment(&self, next: NextSegment, preallocate: u64, preamble: &[Record]) -> Result<SegmentWriter, Error> {
+        let NextSegment { number, first_frame } = next;
         let (id, time_ms, random) = (self.state().hard.id, self.platform.wall_ms(), self.platform.random());
         let new = NewSegment { id, number, first_frame, preallocate, time_ms, random };
         let writer = SegmentWriter::create(&*self.platform.disk(), &*self.codec, &self.dir, new, preamble).await?;
@@ -34,19 +35,37 @@ impl Log {
         Ok(writer)
     }
 
-    async fn rotate(&self, full: SegmentWriter, preamble: &[Record]) -> Result<SegmentWriter, Error> {
-        loop {
-            let created = self.create_segment(full.segment.header.seq + 1, full.next_frame, preamble).await;
-            let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-            let disk_full = matches!(&created, Err(Error::Io { source, .. }) if is_full(source.kind()));
-            self.stats.update(|stats| WriterStats { disk_full, ..stats });
-            if !disk_full {
-                let disk = self.platform.disk();
-                spawn(async move { disk.trim(&full.segment.path, full.offset).await.unwrap_or_default() });
-                return created;
+    /// Creates a segment of the usual size beside the reserve. Returns `None` if the disk is full.
+    async fn try_segment(&self, next: NextSegment, preamble: &[Record]) -> Result<Option<SegmentWriter>, Error> {
+        let create = async {
+            self.hold_reserve().await?;
+            self.create_segment(next, self.preallocated_bytes(), preamble).await
+        };
+        match create.await {
+            Ok(writer) => {
+                self.stats.update(|stats| WriterStats { disk_full: false, ..stats });
+                Ok(Some(writer))
             }
-            sleep(DISK_FULL_RETRY).await;
+            // Once the new segment has its name, recovery expects the previous one to end where it does now.
+            Err(error) if is_disk_full(&error) && !self.has_segment_file(next.number).await => {
+                self.note_disk_full().await;
+                Ok(None)
+            }
+            Err(error) => Err(error),
         }
+    }
+
+    async fn has_segment_file(&self, number: u64) -> bool {
+        self.platform.disk().open(&self.dir.join(file_name(number))).await.is_ok()
+    }
+
+    /// Returns the writer of the next segment, or on a full disk the same one.
+    async fn rotate(&self, current: SegmentWriter, preamble: &[Record]) -> Result<SegmentWriter, Error> {
+        let next = NextSegment { number: current.segment.header.seq + 1, first_frame: current.next_frame };
+        let Some(writer) = self.try_segment(next, preamble).await? else { return Ok(current) };
+        let disk = self.platform.disk();
+        spawn(async move { disk.trim(&current.segment.path, current.offset).await.unwrap_or_default() });
+        Ok(writer)
     }
 
     /// Runs until a write fails. A failed write is never retried, because the kernel may have dropped its pages.
@@ -54,11 +73,19 @@ impl Log {
     /// No entry may be pushed before this starts.
     pub(crate) async fn write(&self, next: NextSegment, synced: &Signal) -> Result<(), Error> {
         let preamble = self.state().preamble();
-        let mut writer = self.create_segment(next.number, next.first_frame, &preamble).await?;
+        let mut writer = match self.try_segment(next, &preamble).await? {
+            Some(writer) => writer,
+            None => self.create_segment(next, SMALL_SEGMENT_BYTES, &preamble).await?,
+        };
         let (mut written_commit, mut sealed, mut rotating) = (self.state().commit, true, false);
         let has_work = || !self.queue.borrow().is_empty();
         loop {
-            self.work.wait_until(|| has_work() || !sealed || self.state().commit > written_commit).await;
+            let has_frame = || has_work() || !sealed || self.state().commit > written_commit;
+            if self.stats().disk_full && !rotating && self.wait_while_full(&writer, has_frame).await == Resumed::SpaceFreed {
+                self.enqueue(Queued::Rotate(self.state().preamble()));
+                rotating = true;
+            }
+            self.work.wait_until(has_frame).await;
             timeout(IDLE_DELAY, self.work.wait_until(has_work)).await;
             let (mut records, mut callbacks, mut preamble, mut bytes) = (Vec::new(), Vec::new(), None, 0);
             while preamble.is_none() {
@@ -73,6 +100,7 @@ impl Log {
                         records.push(record);
                     }
                     Some(Queued::Callback(callback)) => callbacks.push(callback),
+                    Some(Queued::Sync(waiter)) => callbacks.push(Box::new(move || waiter.send(()).unwrap_or_default())),
                     Some(Queued::Rotate(first)) => preamble = Some(first),
                     // While records are queued, the commit index may refer to entries that are not in this frame.
                     None => {
@@ -92,7 +120,7 @@ impl Log {
             synced.notify();
             if let Some(preamble) = preamble {
                 (writer, rotating) = (self.rotate(writer, &preamble).await?, false);
-            } else if !rotating && self.should_rotate(&writer) {
+            } else if !rotating && !self.stats().disk_full && self.should_rotate(&writer) {
                 self.enqueue(Queued::Rotate(self.state().preamble()));
                 rotating = true;
             }
@@ -105,7 +133,7 @@ impl Log {
     }
 
     async fn write_frame(&self, writer: &mut SegmentWriter, records: &Vec<Record>) -> Result<(), Error> {
-        let range = writer.append(records, self.platform.wall_ms()).await?;
+        let range = writer.append(records, self.platform.wall_ms(), async |path, range| self.extend_segment(path, range).await).await?;
         let mut stats = self.stats();
         stats.syncs += 1;
         stats.written_bytes += range.end - range.start;

@@ -95,13 +95,24 @@ impl Node {
     }
 
     /// The snapshot's index, or an earlier one from which a member that is not dead can catch up within the limit.
-    fn purgeable_index(&self) -> u64 {
+    fn purgeable_index(&self, catch_up_bytes: u64) -> u64 {
         let (base, snapshot) = (self.log.state().base().index, self.log.stats().snapshot_index);
-        let bytes_max = self.log.bytes_after(snapshot) + self.config.limits.catch_up_bytes;
+        let bytes_max = self.log.bytes_after(snapshot) + catch_up_bytes;
         let membership = self.membership();
         let peers = membership.nodes.keys().filter(|&&id| self.health(id) != Health::Dead).filter_map(|&id| self.peers.observed(id));
         let positions = peers.map(|observed| observed.progress.synced_index.max(observed.snapshot_index));
         positions.filter(|&index| (base..snapshot).contains(&index) && self.log.bytes_after(index) <= bytes_max).min().unwrap_or(snapshot)
+    }
+
+    /// Whether to compact before the log has reached its limits, while the next snapshot and segment still fit.
+    async fn is_short_of_space(&self, snapshot_bytes: u64) -> bool {
+        if self.log.stats().disk_full {
+            return true;
+        }
+        // A snapshot that does not fit would only take the log's space until it fails.
+        let Some(spare_bytes) = self.log.free_bytes().await.checked_sub(snapshot_bytes) else { return false };
+        // The data may have grown by the size of the log.
+        spare_bytes < self.log.disk_bytes() + self.log.preallocated_bytes()
     }
 
     async fn delete_snapshot(&self, dir: &str) -> io::Result<()> {
@@ -115,12 +126,20 @@ impl Node {
 
     pub(super) async fn compact(&self) -> Result<(), Error> {
         let (mut measured, mut snapshot_bytes, mut next_request) = (None, 0, now());
+        let mut checked_syncs = 0;
+        let mut is_short = false;
         loop {
             self.next_tick().await;
             if self.awaits_backup() {
                 continue;
             }
-            let purgeable = self.purgeable_index();
+            let writer = self.log.stats();
+            // An idle node does not poll the file system.
+            if writer.syncs != checked_syncs || writer.disk_full {
+                checked_syncs = writer.syncs;
+                is_short = self.is_short_of_space(snapshot_bytes).await;
+            }
+            let purgeable = self.purgeable_index(if is_short { 0 } else { self.config.limits.catch_up_bytes });
             if purgeable > self.log.state().base().index && self.raft().purge(purgeable).await {
                 self.compaction.purge_target.update(|target| target.max(purgeable));
             }
@@ -143,7 +162,8 @@ impl Node {
             }
             self.shared.has_damaged_snapshot.store(self.has_damaged_snapshot(), Relaxed);
             let is_due = self.log.bytes_after(snapshot.index()) > self.config.limits.snapshot_after_bytes.max(snapshot_bytes);
-            if (is_due || self.has_damaged_snapshot()) && now() >= next_request && self.cores.are_ready() {
+            let frees_space = is_short && self.log.obsolete_bytes(self.cores.applied()) > self.log.obsolete_bytes(snapshot.index());
+            if (is_due || frees_space || self.has_damaged_snapshot()) && now() >= next_request && self.cores.are_ready() {
                 self.cores.send(0, Event::SnapshotWanted);
                 next_request = now() + self.call_timeout();
             }

@@ -138,7 +138,7 @@ impl Node {
         // Replay cannot pass the known commit index until there is a leader.
         let replayable = self.cores.ready_index.get().min(self.log.state().last_boundary());
         let is_loaded = !self.cores.any(|core| core.loading || core.applied < replayable);
-        is_loaded && !self.leadership.resigned.get() && self.can_store() && !self.joining.is_second_set() && self.has_confirmed_identity()
+        is_loaded && !self.leadership.resigned.get() && self.can_vote() && !self.joining.is_second_set() && self.has_confirmed_identity()
     }
 
     /// Whether openraft will accept a proposal. Waiting out a short silence avoids a refusal, and with it a reload.

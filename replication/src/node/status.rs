@@ -51,6 +51,7 @@ impl Node {
             clock_offsets_ms: membership.nodes.keys().filter_map(|&id| Some((id, self.clock_offset_ms(id, wall_ms)?))).collect(),
             not_ready: self.not_ready(),
             has_untrusted_log: !self.has_trusted_log(),
+            lacks_disk_space: self.log.stats().disk_full || self.majority_lacks_space(),
             profiles: membership.nodes.keys().filter_map(|&id| Some((id, self.profile_of(id)?))).collect(),
             undersized: membership.nodes.keys().copied().filter(|&id| self.is_undersized(id)).collect(),
             other_voters: self.voters_except(self.id).into_values().collect(),

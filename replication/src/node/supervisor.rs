@@ -115,6 +115,7 @@ impl Node {
             (Some(before), None) if before != Problem::Learner => tracing::info!("this node is healthy again"),
             _ => {}
         }
+        self.log.admit_entries_when_full(self.active_term().is_some() || self.majority_lacks_space());
         if self.impairment().is_some() {
             self.supervisor.impaired_at.set(Some(now()));
         }
@@ -207,14 +208,38 @@ impl Node {
     }
 
     /// Whether log writes complete.
-    pub(crate) fn can_store(&self) -> bool {
+    fn can_store(&self) -> bool {
         !self.log.stats().disk_full && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
+    }
+
+    /// Whether a vote would be stored in time. A full node votes only if there is no majority without it, so that reads get a leader.
+    pub(crate) fn can_vote(&self) -> bool {
+        let has_space = !self.log.stats().disk_full || self.majority_lacks_space();
+        has_space && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
+    }
+
+    fn is_full(&self, id: MemberId) -> bool {
+        if id == self.id { self.log.stats().disk_full } else { self.problem_of(id) == Some(Problem::DiskFull) }
+    }
+
+    /// Whether every reachable majority includes a full disk. The leader then refuses writes and serves reads.
+    pub(super) fn majority_lacks_space(&self) -> bool {
+        let membership = self.membership();
+        let has_full_voter = membership.voters.iter().flatten().any(|&id| self.is_full(id));
+        has_full_voter && membership.quorum(|id| (self.is_reachable(id) && !self.is_full(id)).into()) == 0
+    }
+
+    /// Whether full disks are all that is wrong with this node, and no other node would serve clients better.
+    fn serves_reads_while_full(&self) -> bool {
+        let watches = self.supervisor.watches.borrow();
+        let stall = self.supervision().stall;
+        self.majority_lacks_space() && watches.slowest_core().max(watches.replay.stalled) < stall && !watches.lag.exceeds(stall)
     }
 
     /// Whether this node could serve right after an election.
     pub(crate) fn can_lead(&self) -> bool {
         let watches = self.supervisor.watches.borrow();
-        self.can_win() && watches.longest_stall() < self.busy_limit() && watches.wrong_clock.counter.is_none()
+        self.can_win() && self.can_store() && watches.longest_stall() < self.busy_limit() && watches.wrong_clock.counter.is_none()
     }
 
     /// An unfit node campaigns as a last resort, because it may have entries that the others lack. If it wins, it replicates them
@@ -246,9 +271,10 @@ impl Node {
 
     /// Why it is not safe to restart another member.
     pub(super) fn not_ready(&self) -> Option<&'static str> {
+        let is_tolerated = |problem| problem == Problem::ShiftedClock || problem == Problem::DiskFull && self.serves_reads_while_full();
         match self.supervisor.problem.get() {
             _ if matches!(self.own_role(), Role::Joining | Role::Removed) => Some("this node is not a member of the replica set"),
-            Some(problem) if problem != Problem::ShiftedClock => Some(problem.description()),
+            Some(problem) if !is_tolerated(problem) => Some(problem.description()),
             _ if self.leader().is_none() => Some("the replica set has no reachable leader"),
             _ if self.supervisor.has_settled.get() => None,
             _ => self.unsettled(),
@@ -263,7 +289,8 @@ impl Node {
             return Some(Problem::Lagging.description());
         }
         let [voters] = &membership.voters[..] else { return Some("a membership change is in progress") };
-        let storing = voters.iter().filter(|&&id| self.is_storing(id)).count();
+        let counts_full = self.majority_lacks_space();
+        let storing = voters.iter().filter(|&&id| self.is_storing(id) || counts_full && self.is_full(id)).count();
         let is_exposed = voters.contains(&self.id) && voters.len() >= 3 && storing <= voters.len() / 2 + 1;
         is_exposed.then_some("restarting another voter would cost the majority; restore or remove the failed members")
     }

@@ -129,7 +129,7 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             Reply::Appended(appended)
         }
         // A vote that waited for a stalled disk would hold up the pings behind it.
-        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_store() || !node.may_elect(ballot.last) => {
+        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_vote() || !node.may_elect(ballot.last) => {
             Reply::Voted { vote: node.vote(), granted: false, last: node.log.state().tail.position }
         }
         Call::Vote(ballot) => node.raft().vote(ballot).await.ok_or(PeerError::Closed)?,

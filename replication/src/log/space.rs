@@ -1,0 +1,120 @@
+//! The log's use of a disk that may fill up.
+//!
+//! A *reserve* file holds some space back. The disk is *full* from when the next segment does not fit beside it, until both fit again.
+//! Meanwhile the reserve is released, so that a snapshot can be written and recorded, and the current segment grows frame by frame.
+//! Entries then wait in the queue unless they are admitted, or a healthy leader would use up that space at once.
+
+use super::segment::SegmentWriter;
+use super::{Log, WriterStats};
+use crate::Error;
+use crate::runtime::{Instant, now, sleep, timeout};
+use std::cell::Cell;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+const RESERVE_NAME: &str = "reserve";
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// A backlog up to this size, such as the first entries of a term, may take the last free space.
+const SMALL_BACKLOG_BYTES: usize = 64 << 10;
+
+#[derive(Default)]
+pub(super) struct Space {
+    admits_entries: Cell<bool>,
+    /// When the writer next tests whether the disk is still full.
+    retry_at: Cell<Option<Instant>>,
+}
+
+/// Why the writer continues on a full disk.
+#[derive(PartialEq, Eq)]
+pub(super) enum Resumed {
+    SpaceFreed,
+    MustWrite,
+}
+
+pub(super) fn is_disk_full(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+}
+
+impl Log {
+    /// Sets whether entries are written on a full disk. That is safe only while the leader refuses writes, so that few follow.
+    pub(crate) fn admit_entries_when_full(&self, admits: bool) {
+        if self.space.admits_entries.replace(admits) != admits {
+            self.work.notify();
+        }
+    }
+
+    /// The free space, or the maximum if it is unknown.
+    pub(crate) async fn free_bytes(&self) -> u64 {
+        self.platform.disk().free_bytes(&self.dir).await.unwrap_or(u64::MAX)
+    }
+
+    /// The size of a new segment. The margin holds the records that are already queued when the segment reaches its limit.
+    pub(crate) fn preallocated_bytes(&self) -> u64 {
+        (self.limits.segment_bytes * 5 / 4).next_multiple_of(4096)
+    }
+
+    fn reserve_bytes(&self) -> u64 {
+        self.limits.segment_bytes.div_ceil(2)
+    }
+
+    /// Waits until the disk is no longer full, or a frame must be written although it is.
+    pub(super) async fn wait_while_full(&self, writer: &SegmentWriter, has_frame: impl Fn() -> bool) -> Resumed {
+        loop {
+            let free_bytes = self.free_bytes().await;
+            if self.has_recovered(free_bytes).await {
+                return Resumed::SpaceFreed;
+            }
+            // Half of the reserve stays free for the snapshot.
+            let has_space = writer.offset < writer.segment.header.room_bytes || free_bytes > self.reserve_bytes() / 2;
+            let is_admitted = || self.space.admits_entries.get() && (has_space || self.unsynced_bytes() <= SMALL_BACKLOG_BYTES);
+            let must_write = || has_frame() && (self.has_awaited_records() || is_admitted());
+            if timeout(RETRY_INTERVAL, self.work.wait_until(must_write)).await.is_some() {
+                return Resumed::MustWrite;
+            }
+        }
+    }
+
+    /// Whether the reserve and a segment fit again.
+    async fn has_recovered(&self, free_bytes: u64) -> bool {
+        let needed_bytes = self.reserve_bytes() + self.preallocated_bytes() + self.unsynced_bytes() as u64;
+        if free_bytes < needed_bytes || self.space.retry_at.get().is_some_and(|at| now() < at) {
+            return false;
+        }
+        self.space.retry_at.set(Some(now() + RETRY_INTERVAL));
+        // The free space does not reflect a quota.
+        let fits = self.allocate(&self.dir.join(RESERVE_NAME), 0..needed_bytes).await.is_ok();
+        self.release_reserve().await;
+        fits
+    }
+
+    /// Waits until a frame's range is allocated. Unlike a write, an allocation can be retried.
+    pub(super) async fn extend_segment(&self, path: &Path, range: Range<u64>) -> Result<(), Error> {
+        loop {
+            match self.allocate(path, range.clone()).await {
+                Err(error) if is_disk_full(&error) => self.note_disk_full().await,
+                outcome => return outcome,
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn note_disk_full(&self) {
+        self.stats.update(|stats| WriterStats { disk_full: true, ..stats });
+        self.release_reserve().await;
+    }
+
+    pub(super) async fn hold_reserve(&self) -> Result<(), Error> {
+        self.allocate(&self.dir.join(RESERVE_NAME), 0..self.reserve_bytes()).await
+    }
+
+    async fn release_reserve(&self) {
+        // It may have been released already.
+        let _ = self.platform.disk().remove(&self.dir.join(RESERVE_NAME)).await;
+    }
+
+    async fn allocate(&self, path: &Path, range: Range<u64>) -> Result<(), Error> {
+        self.platform.disk().allocate(path, range).await.map_err(Error::io("allocate", path))
+    }
+}
