@@ -92,6 +92,12 @@ groups:
         annotations:
           summary: "Core {{ $labels.core }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} busy"
           description: "Expect higher latency. If only one core is busy, check HOTKEYS and SLOWLOG. If all are, add cores."
+      - alert: CorewheelArchiveGap
+        expr: increase(corewheel_archive_gaps_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} deleted WAL that was not archived"
+          description: "The time between the last upload and the newest snapshot cannot be restored. Make the archive available again."
       - alert: CorewheelArchiveBehind
         expr: corewheel_archive_lag_seconds > 600
         for: 5m

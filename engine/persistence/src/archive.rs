@@ -12,6 +12,7 @@ pub struct Archive {
     rounds: AtomicU64,
     failures: AtomicU64,
     gaps: AtomicU64,
+    last_gap_ms: AtomicU64,
     failure: Mutex<Option<String>>,
 }
 
@@ -26,7 +27,7 @@ pub struct ArchiveStats {
     pub rounds: u64,
     /// Failed runs.
     pub failures: u64,
-    /// How often unarchived files were deleted because of the retention limit.
+    /// How often unarchived files were deleted because of the retention limit or for lack of space.
     pub gaps: u64,
     /// The last run's error, if any.
     pub failure: Option<String>,
@@ -61,6 +62,19 @@ impl Archive {
     /// Records that unarchived files were deleted.
     pub fn note_gap(&self) {
         self.gaps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Like [`Archive::note_gap`], with the time in Unix milliseconds.
+    #[doc(hidden)]
+    pub fn note_gap_at(&self, now_ms: u64) {
+        self.last_gap_ms.store(now_ms, Ordering::Relaxed);
+        self.note_gap();
+    }
+
+    /// When unarchived files were last deleted, or 0.
+    #[doc(hidden)]
+    pub fn last_gap_ms(&self) -> u64 {
+        self.last_gap_ms.load(Ordering::Relaxed)
     }
 
     /// The current status; `None` if archiving is disabled.

@@ -633,6 +633,7 @@ fn write_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         "archive_rounds": archive.rounds,
         "archive_failures": archive.failures,
         "archive_gaps": archive.gaps,
+        "archive_last_gap_ms": ctx.shared().archive.last_gap_ms(),
         "archive_last_status": if archive.failure.is_some() { "err" } else { "ok" },
     );
 }

@@ -225,6 +225,7 @@ fn collect_durability<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats
         let lag_ms = ctx.now().wall.0.saturating_sub(archive.until_ms);
         out.add(catalog::ARCHIVE_LAG_SECONDS, Sample::Float(lag_ms as f64 / 1000.0));
         out.add(catalog::ARCHIVE_FAILURES_TOTAL, archive.failures);
+        out.add(catalog::ARCHIVE_GAPS_TOTAL, archive.gaps);
     }
 }
 

@@ -5,29 +5,27 @@
 //! in full, and its previous object is deleted.
 //!
 //! While archiving is on, the server renames obsolete segments instead of deleting them, and this thread deletes them once they are
-//! stored. If the store is unavailable, they accumulate up to a byte limit.
+//! stored. If the store is unavailable, they accumulate up to the limits of [`retention`].
+
+mod retention;
 
 use super::catalog::{Catalog, FileKind, Kept, catalog_names, node_text};
 use super::collect::{Capture, Scope, Source};
 use super::history::{catalogs, unneeded};
 use super::object::checksum;
 use super::store::{Lock, Store};
-use super::wal_reader::names;
 use super::{checksum_of, put_as, remove, shared_name, stored_files};
 use crate::progress::Progress;
 use crate::{ToolError, now_ms};
 use config::archive::ArchiveConfig;
-use persistence::archive::Archive;
-use persistence::data_dir::KEPT;
 use persistence::server::Server;
+use retention::{CHECK_INTERVAL, Retention};
 use shards::wal::{SEGMENT_HEADER_BYTES, StreamId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The polling interval while the server loads its data.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,7 +48,7 @@ impl Archiver {
             raft.retain_for_archive(true);
         }
         let (stop, ended) = sync_channel(1);
-        let worker = ArchiveWorker { config, server, backup: None, last_error: None };
+        let worker = ArchiveWorker::new(config, server);
         let thread = thread::Builder::new().name("archive".into()).spawn(move || worker.run(&ended));
         Ok(Archiver { stop, thread: thread.map_err(|error| format!("cannot start the archive thread: {error}"))? })
     }
@@ -73,6 +71,7 @@ fn check(store: &str) -> Result<(), String> {
 struct ArchiveWorker {
     config: ArchiveConfig,
     server: Arc<dyn Server>,
+    retention: Arc<Retention>,
     backup: Option<ArchiveBackup>,
     /// The last error logged.
     last_error: Option<String>,
@@ -87,18 +86,34 @@ struct ArchiveBackup {
 }
 
 impl ArchiveWorker {
+    fn new(config: ArchiveConfig, server: Arc<dyn Server>) -> ArchiveWorker {
+        let retention = Arc::new(Retention::new(&config, server.clone()));
+        ArchiveWorker { config, server, retention, backup: None, last_error: None }
+    }
+
     fn run(mut self, ended: &Receiver<bool>) {
         while !self.server.recovery().is_over() {
             if !matches!(ended.recv_timeout(POLL_INTERVAL), Err(RecvTimeoutError::Timeout)) {
                 return;
             }
         }
+        let retention = self.retention.clone();
+        // That thread ends with this one, after the final upload.
+        let (_running, running) = sync_channel(0);
+        if let Err(error) = thread::Builder::new().name("archive-limit".into()).spawn(move || retention.run(&running)) {
+            tracing::error!("cannot start the thread that limits unarchived WAL: {error}");
+        }
+        self.round();
+        let mut uploaded_at = Instant::now();
         loop {
-            self.round();
-            match ended.recv_timeout(self.config.every) {
+            match ended.recv_timeout(CHECK_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(true) => return self.round(),
                 _ => return,
+            }
+            if uploaded_at.elapsed() >= self.config.every || self.retention.is_short_of_space() {
+                self.round();
+                uploaded_at = Instant::now();
             }
         }
     }
@@ -116,9 +131,6 @@ impl ArchiveWorker {
             _ => {}
         }
         archive.note_round(done.map_err(|error| error.to_string()));
-        if let Err(error) = self.enforce_limit() {
-            tracing::warn!("cannot check the unarchived WAL segments: {error}");
-        }
     }
 
     /// Brings the archive up to date. Returns the time up to which it is complete.
@@ -132,64 +144,24 @@ impl ArchiveWorker {
             self.backup = None;
         }
         if let Some(mut backup) = self.backup.take() {
-            let capture = Capture::of(&self.config.dir, &backup.scope())?;
-            let is_over = capture.snapshot != backup.snapshot;
-            // The log after an installed snapshot does not continue the one before it.
-            if !capture.files.iter().any(|file| FileKind::of(&file.name) == Some(FileKind::InstalledSnapshot)) {
+            let (capture, has_gap) = self.retention.capture(&backup.scope())?;
+            let is_over = has_gap || capture.snapshot != backup.snapshot;
+            // The log after a gap or an installed snapshot does not continue the one before it.
+            if !has_gap && !capture.files.iter().any(|file| FileKind::of(&file.name) == Some(FileKind::InstalledSnapshot)) {
                 backup.extend(&store, &lock, &capture)?;
             }
-            self.delete_archived(&backup)?;
+            self.retention.delete_archived(&backup.known)?;
             if !is_over {
                 let clock_ms = backup.catalog.clock_ms;
                 self.backup = Some(backup);
                 return Ok(clock_ms);
             }
         }
-        let backup = ArchiveBackup::begin(&self.config, &store, &lock)?;
-        self.delete_archived(&backup)?;
+        let backup = ArchiveBackup::begin(&self.retention, &store, &lock)?;
+        self.retention.delete_archived(&backup.known)?;
         let clock_ms = backup.catalog.clock_ms;
         self.backup = Some(backup);
         Ok(clock_ms)
-    }
-
-    /// Deletes the retained segments that have been archived.
-    fn delete_archived(&self, backup: &ArchiveBackup) -> Result<(), ToolError> {
-        for (name, path) in self.waiting()? {
-            if backup.known.contains(&name) {
-                fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// The original name and current path of each segment retained for the archive.
-    fn waiting(&self) -> Result<Vec<(String, PathBuf)>, ToolError> {
-        let folder = if self.server.is_member() { replication::LOG_DIR } else { "log" };
-        let log = self.config.dir.join(folder);
-        let all = names(&log)?.into_iter();
-        Ok(all.filter_map(|name| Some((format!("{folder}/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
-    }
-
-    /// Enforces the byte limit on retained segments. Above it, all are deleted and the archive restarts from the newest snapshot.
-    fn enforce_limit(&mut self) -> Result<(), ToolError> {
-        let waiting = self.waiting()?;
-        let bytes = waiting.iter().filter_map(|(_, path)| fs::metadata(path).ok()).map(|data| data.len()).sum::<u64>();
-        let archive: &Archive = self.server.archive();
-        if bytes <= self.config.kept_bytes_max {
-            archive.note_kept(bytes);
-            return Ok(());
-        }
-        for (_, path) in &waiting {
-            fs::remove_file(path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
-        }
-        tracing::error!(
-            "deleted {bytes} bytes of unarchived WAL, which exceeded --archive-kept-bytes: the archive has a gap \
-             up to the newest snapshot"
-        );
-        self.backup = None;
-        archive.note_gap();
-        archive.note_kept(0);
-        Ok(())
     }
 }
 
@@ -200,11 +172,11 @@ fn newest(store: &Store, node: &str) -> Result<Option<String>, ToolError> {
 
 impl ArchiveBackup {
     /// Starts a new backup, uploading every file that no other backup holds.
-    fn begin(config: &ArchiveConfig, store: &Store, lock: &Lock) -> Result<ArchiveBackup, ToolError> {
+    fn begin(retention: &Retention, store: &Store, lock: &Lock) -> Result<ArchiveBackup, ToolError> {
         let known = catalogs(store)?;
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
-        let capture = Capture::of(&config.dir, &Scope { kept: true, ..Scope::default() })?;
+        let (capture, _) = retention.capture(&Scope { kept: true, ..Scope::default() })?;
         let node = node_text(capture.node);
         let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
         let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
@@ -295,13 +267,14 @@ mod tests {
     use netio::{MonotonicNs, WallMs};
     use persistence::data_dir::kept;
     use shards::wal::{Lsn, segment_name};
-    use std::path::Path;
+    use std::fs;
+    use std::path::{Path, PathBuf};
 
     fn worker(dir: &Path, store: &str, kept_bytes_max: u64) -> ArchiveWorker {
         let shared = Arc::new(SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1));
         shared.archive.begin();
         let config = ArchiveConfig { dir: dir.to_owned(), store: store.to_owned(), every: Duration::from_secs(1), kept_bytes_max };
-        ArchiveWorker { config, server: shared, backup: None, last_error: None }
+        ArchiveWorker::new(config, shared)
     }
 
     /// Renames an obsolete segment, as the server does while archiving is on.
@@ -362,11 +335,13 @@ mod tests {
         let left = retire(&case, A, 0);
         let mut worker = worker(&data, away.to_str().unwrap(), 1 << 30);
         worker.round();
+        worker.retention.enforce_limits().unwrap();
         let stats = |worker: &ArchiveWorker| worker.server.archive().stats().unwrap();
         let bytes = fs::metadata(&left).unwrap().len();
         assert_eq!((stats(&worker).failures, stats(&worker).kept_bytes, stats(&worker).gaps), (1, bytes, 0));
         worker.config.kept_bytes_max = bytes - 1;
-        worker.round();
+        let mut worker = ArchiveWorker::new(worker.config, worker.server);
+        worker.retention.enforce_limits().unwrap();
         assert_eq!((stats(&worker).kept_bytes, stats(&worker).gaps, left.exists()), (0, 1, false));
         assert!(stats(&worker).failure.unwrap().contains("cannot create the store"));
         // The store is available again, and the archive is complete from the newest snapshot on.

@@ -135,6 +135,7 @@ metrics! {
     SNAPSHOT_CHANGES: Gauge "corewheel_snapshot_changes" [] "Changes since the last snapshot.";
     ARCHIVE_LAG_SECONDS: Gauge "corewheel_archive_lag_seconds" [] "How far the WAL archive is behind.";
     ARCHIVE_FAILURES_TOTAL: Counter "corewheel_archive_failures_total" [] "Failed WAL archiving attempts.";
+    ARCHIVE_GAPS_TOTAL: Counter "corewheel_archive_gaps_total" [] "Times that WAL was deleted before it could be archived.";
     RAFT_IS_LEADER: Gauge "corewheel_raft_is_leader" [] "1 if this node leads its replica set.";
     RAFT_HAS_LEADER: Gauge "corewheel_raft_has_leader" [] "1 if this node is in contact with a leader.";
     RAFT_TERM: Gauge "corewheel_raft_term" [] "Current Raft term.";
