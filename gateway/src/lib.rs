@@ -112,6 +112,25 @@ pub fn serve(
     certify: Certify,
     on_bound: impl FnOnce(&Bound),
 ) -> Result<(), Failure> {
+    serve_with_checks(setup, None, until_orphaned, certify, on_bound)
+}
+
+/// Turns the reply to `INFO` into the server's problems, each with its fix.
+#[doc(hidden)]
+pub type CheckHealth = fn(&str) -> Vec<(String, String)>;
+
+/// Like [`serve`], with the health checks for `/v1/status`.
+///
+/// # Errors
+/// If startup fails.
+#[doc(hidden)]
+pub fn serve_with_checks(
+    setup: &Setup,
+    check_health: Option<CheckHealth>,
+    until_orphaned: impl FnOnce() + Send + 'static,
+    certify: Certify,
+    on_bound: impl FnOnce(&Bound),
+) -> Result<(), Failure> {
     let config = &setup.config;
     // The single-threaded scheduler needs less CPU per request.
     let mut runtime = if setup.threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
@@ -137,7 +156,7 @@ pub fn serve(
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
         let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
-        let rest = rest.layer(axum::Extension(Arc::new(setup.clone())));
+        let rest = rest.layer(axum::Extension(Arc::new(setup.clone()))).layer(axum::Extension(check_health));
         bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), "http-connections", connections_max)?;
         bound.standard.grpc =
             start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), "grpc-connections", connections_max)?;

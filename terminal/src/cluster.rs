@@ -4,6 +4,8 @@ mod sharding;
 mod upgrade;
 
 use crate::format::span;
+use crate::health::{Problem, configuration_problems};
+use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
 use crate::target::{Login, TargetOptions};
 use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
@@ -110,7 +112,7 @@ type Render = fn(&Value) -> (String, bool);
 /// Runs the command and returns its exit status.
 pub fn run(options: ClusterOptions) -> ExitCode {
     ended(match options.action {
-        Action::Status(common) => common.run("STATUS", None, status),
+        Action::Status(common) => common.status(),
         Action::History(common) => common.run("HISTORY", None, history),
         Action::TransferLeader { member, force, common } => {
             let arguments = member.into_iter().chain(force.then(|| "FORCE".to_owned()));
@@ -137,6 +139,21 @@ impl Common {
         Ok(if self.print(&self.server()?.ask(&args)?, render) { 0 } else { EXIT_WRONG })
     }
 
+    fn status(&self) -> Result<u8, ToolError> {
+        let server = self.server()?;
+        let mut report = server.ask(&["STATUS"])?;
+        // Unlike the status, `INFO` needs every core to answer, and a permission of its own.
+        match server.configuration_problems() {
+            Ok(problems) => {
+                if let Some(fields) = report.as_object_mut() {
+                    fields.insert("configuration_problems".to_owned(), json!(problems));
+                }
+            }
+            Err(error) => eprintln!("corewheel: settings and certificates were not checked: {error}"),
+        }
+        Ok(if self.print(&report, status) { 0 } else { EXIT_WRONG })
+    }
+
     fn server(&self) -> Result<Server, ToolError> {
         self.target.resolve().map(|(endpoint, login)| Server { endpoint, login })
     }
@@ -158,6 +175,12 @@ struct Server {
 }
 
 impl Server {
+    fn configuration_problems(&self) -> Result<Vec<Problem>, ToolError> {
+        let mut link = Link::connect(&self.endpoint, &self.login, "corewheel-cluster", WaitPolicy::short())?;
+        let text = reply::text(&link.ask("INFO server replication")?).unwrap_or_default();
+        Ok(configuration_problems(&Info::parse(&text)))
+    }
+
     /// Runs a `REPLICASET` subcommand on a new connection.
     fn ask(&self, args: &[&str]) -> Result<Value, ToolError> {
         let Server { endpoint, login } = self;
@@ -194,6 +217,7 @@ fn status(report: &Value) -> (String, bool) {
         let cause = member["error"].as_str().unwrap_or("no answer");
         problems.push(format!("{} is {}: {cause}", cell(&member["peer_address"]), cell(&member["health"])));
     }
+    problems.extend(items(&report["configuration_problems"]).iter().map(|problem| cell(&problem["what"])));
     text += &sharding::membership(&report["sharding"]);
     problems.extend(sharding::problems(&report["sharding"]));
     text.extend(problems.iter().map(|problem| format!("Problem: {problem}\n")));

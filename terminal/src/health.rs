@@ -1,8 +1,9 @@
-//! Detects server problems from `INFO` and suggests a fix for each.
+//! Detects server problems from `INFO` and suggests a fix for each. `status`, `doctor` and the console all report these.
 
-use crate::format::{bytes, percent};
+use crate::format::{bytes, percent, span};
 use crate::info::Info;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// Above this usage, keys are about to be evicted or rejected, or connections to be rejected.
 const FULL: f64 = 0.9;
@@ -12,6 +13,8 @@ const SATURATED: f64 = 0.95;
 const REPLICA_LAG_S_MAX: f64 = 10.0;
 /// A replica set member that is missing more log entries than this is lagging.
 const MEMBER_LAG_ENTRIES_MAX: f64 = 10_000.0;
+/// A gap in the archive is a problem for this long. It cannot be repaired, but must be noticed.
+const ARCHIVE_GAP_REPORTED_S: u64 = 86_400;
 
 /// A health problem.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -40,18 +43,57 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     if info.is("archive_last_status", "err") {
         report("the last archive run failed".to_owned(), "check the server log");
     }
+    if info.is("spill_status", "failing") {
+        let what = "spill files cannot be written, so maxmemory-policy applies";
+        report(what.to_owned(), "free disk space or replace the disk; see the server log");
+    }
+    found.extend(archive_gap(info));
     if let Some(problem) = memory(info) {
         found.push(problem);
     }
     memory_pressure(info, &mut found);
     connections(info, &mut found);
-    expired_certificates(info, &mut found);
+    found.extend(configuration_problems(info));
     if info.get("replica_set_role").is_some() {
         replica_set(info, &mut found);
     } else {
         replication(info, &mut found);
     }
     found
+}
+
+/// What would fail at the next restart or change of leader. It needs the `server` and `replication` sections.
+pub(crate) fn configuration_problems(info: &Info) -> Vec<Problem> {
+    let mut found = Vec::new();
+    expired_certificates(info, &mut found);
+    differing_settings(info, &mut found);
+    found
+}
+
+fn differing_settings(info: &Info, found: &mut Vec<Problem>) {
+    let mut settings = BTreeMap::<&str, Vec<String>>::new();
+    for (_, row) in info.numbered("replica_set_difference") {
+        let [setting, peer, value] = ["setting", "peer", "value"].map(|name| row.get(name).unwrap_or("?"));
+        settings.entry(setting).or_default().push(format!("{value} at {peer}"));
+    }
+    for (setting, values) in settings {
+        let what = format!("{setting} differs between the members: {}", values.join(", "));
+        found.push(Problem { what, fix: format!("give every member the same {setting}, and remove members that are gone for good") });
+    }
+    for (_, row) in info.numbered("replica_set_undersized") {
+        let what = format!("the member at {} cannot hold the data within its limits", row.get("peer").unwrap_or("?"));
+        found.push(Problem { what, fix: "raise its maxmemory or disk-limit; until then it leads only as a last resort".to_owned() });
+    }
+}
+
+fn archive_gap(info: &Info) -> Option<Problem> {
+    let gap_ms = info.count("archive_last_gap_ms").filter(|gap_ms| *gap_ms > 0)?;
+    let now_ms = info.count("server_time_usec")? / 1000;
+    let age_s = now_ms.saturating_sub(gap_ms) / 1000;
+    (age_s < ARCHIVE_GAP_REPORTED_S).then(|| Problem {
+        what: format!("the archive has a gap: unarchived WAL was deleted {} ago", span(age_s)),
+        fix: "make the archive available; to outlast longer outages, enlarge the data volume or --archive-kept-bytes".to_owned(),
+    })
 }
 
 /// High memory usage is a problem only if neither eviction nor spilling can free space.
@@ -114,6 +156,10 @@ pub(crate) fn certificate_lifetimes(info: &Info) -> impl Iterator<Item = (&str, 
 fn expired_certificates(info: &Info, found: &mut Vec<Problem>) {
     for (setting, _) in certificate_lifetimes(info).filter(|(_, left_s)| *left_s <= 0.0) {
         let what = format!("the certificate in {setting} has expired, so new TLS connections fail");
+        found.push(Problem { what, fix: RENEW_CERTIFICATE.to_owned() });
+    }
+    for (_, row) in info.numbered("replica_set_expired_certificate") {
+        let what = format!("a certificate of the member at {} has expired", row.get("peer").unwrap_or("?"));
         found.push(Problem { what, fix: RENEW_CERTIFICATE.to_owned() });
     }
 }
@@ -232,6 +278,13 @@ mod tests {
     }
 
     #[test]
+    fn an_archive_gap_is_reported_for_a_day() {
+        check("archive_last_gap_ms:1000 server_time_usec:61000000", &["the archive has a gap: unarchived WAL was deleted 1 minute ago"]);
+        check("archive_last_gap_ms:1000 server_time_usec:86401000000", &[]);
+        check("archive_last_gap_ms:0 server_time_usec:61000000", &[]);
+    }
+
+    #[test]
     fn healthy_server_has_no_problems() {
         check("loading:0 used_memory:10 maxmemory:100 maxmemory_policy:noeviction core0:utilisation=0.9 slave0:state=online,lag=1", &[]);
         check("used_memory:99 maxmemory:100 maxmemory_policy:allkeys-lru", &[]);
@@ -245,6 +298,7 @@ mod tests {
     fn problems_include_measured_values() {
         check("loading:1 loading_loaded_perc:42.00", &["loading data: 42.00 % done"]);
         check("log_refuses_writes:1 log_disk_low:1", &["writes are rejected because the WAL cannot be written"]);
+        check("spill_status:failing", &["spill files cannot be written, so maxmemory-policy applies"]);
         check("log_disk_low:1", &["the disk is nearly full"]);
         check("rdb_last_bgsave_status:err", &["the last snapshot failed"]);
         check("archive_last_status:err", &["the last archive run failed"]);

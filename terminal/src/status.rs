@@ -118,6 +118,12 @@ pub fn run(options: StatusOptions) -> ExitCode {
     ended(execute(&options))
 }
 
+/// The problems that `status` reports for this reply to `INFO`, each with its fix.
+#[doc(hidden)]
+pub fn check_health(info: &str) -> Vec<(String, String)> {
+    problems(&Info::parse(info)).into_iter().map(|Problem { what, fix }| (what, fix)).collect()
+}
+
 fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     let (endpoint, login) = options.target.resolve()?;
     let mut link = Link::connect(&endpoint, &login, "corewheel-status", WaitPolicy::short())?;

@@ -2,8 +2,9 @@
 
 use super::error::Reply;
 use super::nodes::{NodeScope, NodeSession};
+use crate::CheckHealth;
 use crate::answer::{self, Fields};
-use axum::Json;
+use axum::{Extension, Json};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -24,6 +25,8 @@ pub(super) struct Status {
     durability: String,
     /// Whether the data set is still loading.
     is_loading: bool,
+    /// What `corewheel status` reports; empty on a healthy server.
+    problems: Vec<HealthProblem>,
     /// Number of keys in all namespaces.
     keys: u64,
     clients: Clients,
@@ -35,6 +38,15 @@ pub(super) struct Status {
     replicas: u32,
     /// Per-core statistics.
     cores: Vec<Core>,
+}
+
+/// A failed health check.
+#[derive(Serialize, ToSchema)]
+struct HealthProblem {
+    /// What was measured.
+    what: String,
+    /// What to do about it.
+    fix: String,
 }
 
 /// Connection counts.
@@ -108,9 +120,13 @@ struct Core {
 
 /// Get the server status.
 #[utoipa::path(get, path = "/v1/status", tag = "operators", params(NodeScope), responses((status = 200, description = "The server status.", body = Status)))]
-pub(super) async fn tell(NodeSession { session, .. }: NodeSession) -> Reply<Status> {
+pub(super) async fn tell(
+    NodeSession { session, .. }: NodeSession,
+    Extension(check_health): Extension<Option<CheckHealth>>,
+) -> Reply<Status> {
     let text = answer::text(session.ask(&["INFO"]).await?)?;
     let info = Fields::of_info(&text);
+    let problems = check_health.map(|check| check(&text)).unwrap_or_default();
     let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {
         core,
         cpu: fields.number("cpu"),
@@ -127,6 +143,7 @@ pub(super) async fn tell(NodeSession { session, .. }: NodeSession) -> Reply<Stat
         io: info.text("io_backend"),
         durability: info.text("durability"),
         is_loading: info.text("loading") == "1",
+        problems: problems.into_iter().map(|(what, fix)| HealthProblem { what, fix }).collect(),
         keys: info.numbered("db").iter().map(|(_, fields)| fields.number::<u64>("keys")).sum(),
         clients: Clients {
             connected: info.number("connected_clients"),

@@ -114,13 +114,11 @@ fn cold_data(facts: &Facts) -> Option<Finding> {
         count("spill_read_p99_usec"),
         facts.info.get("spill_write_amplification")?
     );
-    let (verdict, reason, fix) = if status == "failing" {
-        (
-            Verdict::Bad,
-            "Spill files cannot be written, so maxmemory-policy applies.",
-            "free disk space or replace the disk; see the server log",
-        )
-    } else if count("spill_damaged_keys") > 0 {
+    if status == "failing" {
+        // That is a health problem.
+        return None;
+    }
+    let (verdict, reason, fix) = if count("spill_damaged_keys") > 0 {
         (Verdict::Bad, "Cold values were unreadable, so their keys were evicted.", "check or replace the disk; see the server log")
     } else if live >= capacity / 10 * 9 {
         (Verdict::Advice, "When this space is used up, maxmemory-policy applies.", "restart with a higher --disk-limit")

@@ -286,7 +286,7 @@ pub(crate) fn serve() -> ExitCode {
             }
         }
     };
-    match gateway::serve(&plan, until_orphaned, tls_config, notify) {
+    match gateway::serve_with_checks(&plan, Some(terminal::status::check_health), until_orphaned, tls_config, notify) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             println!("{failure}");

@@ -4,16 +4,17 @@ import { ApiError, get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, dateTime, duration } from "../lib/format.js";
 import { prompt } from "../lib/forms.js";
+import { healthBadge, problemList } from "../lib/health.js";
 import { panel } from "../lib/panel.js";
 import { guard } from "../lib/permissions.js";
-import { badge, button, card, code, empty, errorMessage, facts, muted, table } from "../lib/widgets.js";
+import { badge, button, card, code, empty, facts, muted, table } from "../lib/widgets.js";
 import { groupsPanel } from "./cluster/groups.js";
 
 /**
  * @typedef {Record<"id" | "role" | "health" | "client_address" | "peer_address", string>
  *   & {applied_index: number, lag_entries: number, silent_ms: number, error: string | null}} Member
  * @typedef {{id: string, cluster_name: string, leader: string | null, term: number, commit_index: number, log_bytes: number,
- *   members: Member[], problem: string | null}} Cluster
+ *   members: Member[]}} Cluster
  * @typedef {{term: number, leader: string, peer_address: string, time_ms: number, transferred: boolean}} Election
  */
 
@@ -32,7 +33,17 @@ function isReplicaSet() {
 /** @param {boolean} isReplicated */
 function content(isReplicated) {
   if (!isReplicated) return panel(() => get("/v1/status"), standalone);
-  return [groupsPanel(), panel(() => Promise.all([get("/v1/cluster"), get("/v1/cluster/history")]), replicaSet, { everyMs: 2000 })];
+  return [
+    // The status needs every core to answer, so the list of members does not wait for it.
+    panel(() => get("/v1/status"), healthSummary, { everyMs: 2000 }),
+    groupsPanel(),
+    panel(() => Promise.all([get("/v1/cluster"), get("/v1/cluster/history")]), replicaSet, { everyMs: 2000 }),
+  ];
+}
+
+/** @param {{problems: import("../lib/health.js").Problem[]}} status */
+function healthSummary({ problems }) {
+  return [problemList(problems), h("div", { class: "card" }, facts({ Status: healthBadge(problems) }))];
 }
 
 /** @param {{cores: unknown[], keys: number, replicas: number}} status */
@@ -63,12 +74,10 @@ function replicaSet([cluster, elections]) {
   /** @param {string | null} id */
   const address = (id) => members.find((member) => member.id === id)?.client_address;
   return [
-    cluster.problem && errorMessage(cluster.problem),
     h(
       "div",
       { class: "card" },
       facts({
-        Status: !cluster.leader ? badge("No leader", "bad") : alive < members.length ? badge("Degraded", "warn") : badge("Healthy", "good"),
         Name: cluster.cluster_name,
         Leader: address(cluster.leader) ?? "–",
         Reachable: `${alive} of ${members.length}`,

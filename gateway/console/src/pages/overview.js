@@ -4,16 +4,19 @@ import { get } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { h } from "../lib/dom.js";
 import { bytes, compact, count, duration, latency, percent, plural } from "../lib/format.js";
+import { healthBadge, problemList } from "../lib/health.js";
 import { listNodes, nodePicker } from "../lib/nodes.js";
 import { panel } from "../lib/panel.js";
 import { here, param } from "../lib/router.js";
 import { badge, card, code, errorMessage, facts, muted, picker, placeholder, table } from "../lib/widgets.js";
 import { combine, sum } from "./overview/samples.js";
 
+/** @import { Problem } from "../lib/health.js" */
 /** @import { ClusterNode } from "../lib/nodes.js" */
 /** @import { Sample } from "./overview/samples.js" */
 /**
- * @typedef {{version: string, uptime_s: number, keys: number, io: string, durability: string, is_loading: boolean,
+ * @typedef {{version: string, uptime_s: number, keys: number, io: string, durability: string, problems: Problem[],
+ *   traffic: Record<"evicted" | "expired" | "errors", number>,
  *   clients: {connected: number}, memory: {used: number, max: number, policy: string},
  *   spill?: {status: string} & Record<"live_bytes" | "capacity_bytes" | "read_p50_us" | "read_p99_us" | "write_amplification", number>,
  *   cores: Record<"core" | "utilisation" | "keys" | "memory" | "clients", number>[]}} Status
@@ -92,6 +95,7 @@ function dashboard({ reports, samples }) {
   const cores = samples.at(-1)?.core_load.length ?? 0;
   return [
     reports.map(({ node, error }) => error && errorMessage(`The figures leave out ${node?.client_address}: ${error}`)),
+    problemList(single ? single.status.problems : clusterProblems(reports)),
     summary,
     !single && nodeList(reports),
     samples.length
@@ -141,7 +145,7 @@ const roleBadge = ({ role }) => badge(role, role === "leader" ? "info" : "");
 /** @param {Status} status @param {ClusterNode} [node] */
 function nodeFacts(status, node) {
   return facts({
-    Status: status.is_loading ? badge("Loading data", "warn") : badge("Running", "good"),
+    Status: healthBadge(status.problems),
     Role: node && roleBadge(node),
     Group: node?.group ?? undefined,
     Version: status.version,
@@ -150,6 +154,7 @@ function nodeFacts(status, node) {
     Clients: count(status.clients.connected),
     Durability: status.durability,
     Eviction: status.memory.policy,
+    ...totals([status]),
     "I/O": status.io,
     ...(status.spill && coldData(status.spill)),
   });
@@ -162,14 +167,36 @@ function clusterFacts(reports) {
   const all = reports.flatMap(({ metrics }) => metrics?.status ?? []);
   const alive = reports.filter(({ node }) => node?.health === "alive").length;
   const isPartial = leaders.length < groups;
+  const problems = clusterProblems(reports);
+  const isUnknown = !problems.length && (isPartial || alive < reports.length || reports.some(({ error }) => error));
   const keys = count(sum(leaders, (status) => status.keys));
   return facts({
-    Status: isPartial ? badge("No leader", "bad") : alive < reports.length ? badge("Degraded", "warn") : badge("Healthy", "good"),
+    Status: isUnknown ? badge("Unknown", "warn") : healthBadge(problems),
     Nodes: `${alive} of ${reports.length} up`,
     Groups: groups > 1 ? groups : undefined,
     Version: [...new Set(all.map((status) => status.version))].join(", "),
     Keys: !leaders.length ? "Unknown" : isPartial ? `At least ${keys}` : keys,
     Clients: count(sum(all, (status) => status.clients.connected)),
+    ...totals(all),
+  });
+}
+
+/** Counts since each node started. @param {Status[]} all */
+function totals(all) {
+  return {
+    Evictions: count(sum(all, ({ traffic }) => traffic.evicted)),
+    Expirations: count(sum(all, ({ traffic }) => traffic.expired)),
+    "Error replies": count(sum(all, ({ traffic }) => traffic.errors)),
+  };
+}
+
+/** Each problem once, with the nodes that report it. @param {Report[]} reports @returns {Problem[]} */
+function clusterProblems(reports) {
+  const all = reports.flatMap(({ node, metrics }) => metrics?.status.problems.map((problem) => ({ ...problem, node })) ?? []);
+  const fixes = new Map(all.map(({ what, fix }) => [what, fix]));
+  return [...fixes].map(([what, fix]) => {
+    const addresses = all.filter((each) => each.what === what).map(({ node }) => node?.client_address);
+    return { what: `${what} (reported by ${addresses.join(", ")})`, fix };
   });
 }
 

@@ -28,7 +28,7 @@ test("cluster, backups and regions", async (context) => {
   context.after(cluster.stop);
   await readyMembers(cluster);
   await open("/cluster", cluster);
-  await see("Healthy");
+  await page.getByText("Healthy", { exact: true }).waitFor();
   const target = await row("follower").locator("code").first().innerText();
   await act("Make leader", {}, row("follower"));
   await row("Transfer").getByText(target).waitFor();

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { startServer } from "../harness.js";
 import { act, audit, click, demo, follow, open, page, row, see } from "../session.js";
 
 test("diagnostics", async () => {
@@ -69,4 +70,16 @@ test("overview", async () => {
   await see("Doctor");
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), "dark");
   await page.getByLabel("Theme").selectOption("system");
+});
+
+test("a full server is shown as unhealthy", async (context) => {
+  const server = await startServer("demo", "--keys", "30", "--rate", "0");
+  context.after(server.stop);
+  await server.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", "1");
+  await open("/", server);
+  await page.getByRole("alert").getByText("memory is full").waitFor();
+  await page.locator(".facts").getByText("Unhealthy").waitFor();
+  await server.call("CONFIG", "SET", "maxmemory", "0");
+  await page.locator(".facts").getByText("Healthy", { exact: true }).waitFor();
+  await open("/");
 });
