@@ -71,6 +71,11 @@ impl<K: Kernel> CommandContext<'_, K> {
             Ok(next) => next,
             Err(why) => return reply.error(&why),
         };
+        if next.memory_bytes_max != self.settings().memory_bytes_max
+            && let Some(warning) = config::args::memory_warning(&next)
+        {
+            tracing::warn!("{warning}");
+        }
         let sets_password = changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN);
         if sets_password {
             self.set_default_password(&next);

@@ -15,6 +15,8 @@ pub use fixed::{FIXED, Fixed};
 #[doc(hidden)]
 pub use redis_data::redis_data_to_load;
 pub use sources::{ConfigSources, Source};
+#[doc(hidden)]
+pub use warnings::memory_warning;
 
 use crate::archive::{ArchiveConfig, ArchiveOptions};
 use crate::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};

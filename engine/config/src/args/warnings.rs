@@ -13,6 +13,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     if let Some(path) = &sources.empty_file {
         warnings.push(format!("{} has no settings", path.display()));
     }
+    warnings.extend(memory_warning(settings));
     let ignored: BTreeSet<&str> = without_effect().filter(|name| sources.get(name).is_some()).collect();
     if !ignored.is_empty() {
         warnings.push(format!("these Redis directives have no effect: {}", Vec::from_iter(ignored).join(", ")));
@@ -52,6 +53,18 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         }
     }
     warnings
+}
+
+/// The warning for a `maxmemory` that the machine or container cannot provide.
+pub fn memory_warning(settings: &Settings) -> Option<String> {
+    let available_bytes = base::host_memory::available_bytes();
+    (settings.memory_bytes_max > available_bytes).then(|| {
+        format!(
+            "maxmemory is {}, but this machine or container has {}; the kernel may kill the server before maxmemory-policy applies",
+            human_bytes(settings.memory_bytes_max),
+            human_bytes(available_bytes)
+        )
+    })
 }
 
 /// The RDB and AOF files in the data directory. Recovery reports a directory that cannot be read.
