@@ -1,5 +1,6 @@
 """Certificates reload when their files change, and their expiry shows in INFO, the metrics, `status` and `doctor`."""
 
+import json
 import os
 import shutil
 import socket
@@ -16,7 +17,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
-from judge.replica_set import wait_for
+from judge.replica_set import ReplicaSet, wait_for
 from judge.server import Server, free_port
 
 COREWHEEL = os.environ["COREWHEEL"]
@@ -65,7 +66,8 @@ class Certificates(unittest.TestCase):
     def test_renewed_files_are_loaded_and_broken_ones_are_not(self) -> None:
         self.issue("first", 3)
         tls_port = self.port + 2
-        self.start("tls", "--tls-port", str(tls_port))
+        audit = self.folder / "audit"
+        self.start("tls", "--tls-port", str(tls_port), "--audit-log", str(audit))
         wait_for("the expiry time", lambda: self.days_left() == {"tls-cert-file": 3})
         self.assertEqual(self.served_name(tls_port), "first")
         self.assertIn("the certificate in tls-cert-file expires in 2 days", self.run_tool("doctor").stdout)
@@ -73,6 +75,8 @@ class Certificates(unittest.TestCase):
         self.issue("second", 90)
         wait_for("the reload", lambda: self.days_left() == {"tls-cert-file": 90})
         self.assertEqual(self.served_name(tls_port), "second")
+        events = wait_for("the audit event", lambda: [line for line in audit.read_text().splitlines() if "tls-cert-file" in line])
+        self.assertEqual({json.loads(line)["from"] for line in events}, {"a changed file"})
 
         def is_served_over_https() -> bool:
             try:
@@ -99,10 +103,21 @@ class Certificates(unittest.TestCase):
 
         self.issue("expired", -1)
         wait_for("the new file to be read", lambda: self.days_left()["peer-tls-cert-file"] == -1)
-        for tool in ("status", "doctor"):
-            done = self.run_tool(tool)
+        for tool in ("status", "doctor", "cluster status"):
+            done = self.run_tool(*tool.split())
             self.assertEqual(done.returncode, 1, done)
             self.assertIn("the certificate in peer-tls-cert-file has expired", done.stdout)
+
+    def test_members_report_the_expired_certificate_of_another(self) -> None:
+        self.issue("expired", -1)
+        cluster = ReplicaSet(COREWHEEL, 2)
+        healthy, expired = cluster.nodes
+        expired.flags += [f"--tls-{kind}-file={self.folder}/current/{kind}" for kind in ("cert", "key")]
+        expired.flags += ["--tls-port", str(expired.spare_port)]
+        self.port = healthy.port
+        with cluster:
+            problem = f"Problem: a certificate of the member at {expired.peer_address} has expired"
+            wait_for("the report", lambda: problem in self.run_tool("cluster", "status").stdout)
 
     def test_a_private_key_is_not_taken_for_a_password(self) -> None:
         for flag in ("--requirepass-file", "--masterauth-file"):

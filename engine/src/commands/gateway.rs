@@ -183,7 +183,7 @@ pub(super) fn traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
 }
 
 /// `GATEWAY CONFIG GET pattern [pattern ...]` and `GATEWAY CONFIG SET name value [name value ...]`: like `CONFIG`, but without ACL checks,
-/// for the operator who started this process.
+/// for the operator who started this process. `GATEWAY CONFIG RENEW name path` sets the path of a TLS file whose contents have changed.
 pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
@@ -194,6 +194,7 @@ pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     match args.get(2).to_ascii_lowercase().as_slice() {
         b"get" => config::get(ctx, &same, out),
         b"set" => config::set(ctx, &same, out),
+        b"renew" if args.len() == 5 && args.get(3).starts_with(b"tls-") => config::set(ctx, &same, out),
         _ => Reply::new(out, request.proto).error(errors::SYNTAX),
     }
 }

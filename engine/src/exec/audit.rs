@@ -32,9 +32,7 @@ struct PendingEvent {
 impl PendingEvent {
     fn new<K: Kernel>(cx: &WorkerContext<'_, K>, conn: &Connection, db: Option<u16>, what: Vec<String>) -> PendingEvent {
         let handle = ReplyHandle { conn: conn.id, sequence: conn.sequence_next() };
-        // The process sends itself commands only to reload its settings or its certificates.
-        let is_own = conn.is_gateway() && conn.origin().is_none();
-        let (user, from) = if is_own {
+        let (user, from) = if is_own(conn) {
             (Vec::new(), "a signal".to_owned())
         } else {
             (conn.user_name().to_vec(), conn.peer_text(cx.kernel, &cx.executor.settings))
@@ -65,7 +63,11 @@ impl AuditEvents {
         let known = self.pending.len();
         let what = if cx.shared.audit.is_on() { audited_args(conn, request) } else { Vec::new() };
         if !what.is_empty() {
-            self.pending.push(PendingEvent::new(cx, conn, None, what));
+            let mut event = PendingEvent::new(cx, conn, None, what);
+            if is_own(conn) && is_gateway_config(request, b"renew") {
+                event.from = "a changed file".to_owned();
+            }
+            self.pending.push(event);
         }
         if cx.shared.accesses.is_on()
             && let Some((db, what)) = logged_keys(&cx.executor.settings, cx.shared, request)
@@ -169,7 +171,7 @@ fn pattern_range(pattern: &[u8]) -> KeyRange {
 fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
     let action = properties_of(request.command).action;
     // A configuration reload first reads the current settings.
-    let is_read = action == Action::GatewayConfig && request.args().get(2).eq_ignore_ascii_case(b"get");
+    let is_read = is_gateway_config(request, b"get");
     if is_audited_command(request.command) && !is_read {
         return words(request).collect();
     }
@@ -181,6 +183,15 @@ fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
         queued.iter().filter(|queued| is_audited_command(queued.command)).map(|queued| COMMANDS_BY_NUMBER[usize::from(queued.command)]);
     let names: Vec<String> = names.take(WORDS_MAX).map(|command| command.full_name.replace('|', " ")).collect();
     if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
+}
+
+/// Whether the process is sending itself commands, which it does only to reload its settings or its certificates.
+fn is_own(conn: &Connection) -> bool {
+    conn.is_gateway() && conn.origin().is_none()
+}
+
+fn is_gateway_config(request: &Request, operation: &[u8]) -> bool {
+    properties_of(request.command).action == Action::GatewayConfig && request.args().get(2).eq_ignore_ascii_case(operation)
 }
 
 /// A request's arguments for the audit log, redacted and truncated.

@@ -35,7 +35,7 @@ pub const UNSUPPORTED: &[Unsupported] = &[
     unsupported("replica-ignore-disk-write-errors", "no", "disk errors are never ignored"),
     unsupported("sentinel", "", "this server cannot run as a Sentinel"),
     unsupported("socket-mark-id", "0", "match traffic by port or cgroup"),
-    unsupported("tls-auto-reload-interval", "0", "send SIGHUP after renewing a certificate"),
+    unsupported("tls-auto-reload-interval", "0", "certificates reload when their files change"),
     unsupported("tls-ca-cert-dir", "", "concatenate the certificates into tls-ca-cert-file"),
     unsupported("tls-ciphers", "", FIXED_CIPHERS),
     unsupported("tls-ciphersuites", "", FIXED_CIPHERS),

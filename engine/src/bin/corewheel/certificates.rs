@@ -90,7 +90,7 @@ impl Watcher {
             Err(error) => return tracing::warn!(%error, "cannot connect to the server to reload the TLS files; retrying"),
         };
         // Setting any of the paths reloads all files.
-        match client.ask(&["GATEWAY", "CONFIG", "SET", file.setting, &file.path.to_string_lossy()]) {
+        match client.ask(&["GATEWAY", "CONFIG", "RENEW", file.setting, &file.path.to_string_lossy()]) {
             Ok(_) => {
                 tracing::info!("the TLS files changed, and were reloaded");
                 self.clients = renewed;
