@@ -63,7 +63,7 @@ def out_of_reach(story, away, server, marks):
         wait_until(client, "a first round", lambda said: int(said["rounds"]) > 0)
         away(True)
         lived(story, server, marks)
-        # The server updates `kept_bytes` once per round, after the status.
+        # The server updates `kept_bytes` independently of the status.
         said = wait_until(client, "the failure is noticed", lambda said: said["last_status"] == "err" and said["kept_bytes"] != "0")
         answered = client.call("SET", "while", "away")
         story.report.row("while the store is away", f"{answered}, {said['kept_bytes']} bytes wait, {said['lag_ms']} ms behind", "goes on",

@@ -16,8 +16,10 @@ use std::time::Duration;
 
 const RESERVE_NAME: &str = "reserve";
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// A backlog up to this size, such as the first entries of a term, may take the last free space.
-const SMALL_BACKLOG_BYTES: usize = 64 << 10;
+/// A write up to this size, such as a vote or the first entries of a term, may take the last free space.
+const SMALL_WRITE_BYTES: u64 = 32 << 10;
+/// Larger writes leave this much for the segment that the next start creates.
+const RESTART_BYTES: u64 = 128 << 10;
 
 #[derive(Default)]
 pub(super) struct Space {
@@ -67,8 +69,10 @@ impl Log {
                 return Resumed::SpaceFreed;
             }
             // Half of the reserve stays free for the snapshot.
-            let has_space = writer.offset < writer.segment.header.room_bytes || free_bytes > self.reserve_bytes() / 2;
-            let is_admitted = || self.space.admits_entries.get() && (has_space || self.unsynced_bytes() <= SMALL_BACKLOG_BYTES);
+            let spare_bytes = free_bytes.saturating_sub(self.reserve_bytes() / 2);
+            let margin_bytes = writer.segment.header.room_bytes.saturating_sub(writer.offset);
+            let backlog_bytes_max = spare_bytes.saturating_add(margin_bytes).max(SMALL_WRITE_BYTES);
+            let is_admitted = || self.space.admits_entries.get() && self.unsynced_bytes() as u64 <= backlog_bytes_max;
             let must_write = || has_frame() && (self.has_awaited_records() || is_admitted());
             if timeout(RETRY_INTERVAL, self.work.wait_until(must_write)).await.is_some() {
                 return Resumed::MustWrite;
@@ -91,11 +95,15 @@ impl Log {
 
     /// Waits until a frame's range is allocated. Unlike a write, an allocation can be retried.
     pub(super) async fn extend_segment(&self, path: &Path, range: Range<u64>) -> Result<(), Error> {
+        let bytes = range.end - range.start;
         loop {
-            match self.allocate(path, range.clone()).await {
-                Err(error) if is_disk_full(&error) => self.note_disk_full().await,
-                outcome => return outcome,
+            if bytes <= SMALL_WRITE_BYTES || self.free_bytes().await >= bytes + RESTART_BYTES {
+                let outcome = self.allocate(path, range.clone()).await;
+                if !outcome.as_ref().is_err_and(is_disk_full) {
+                    return outcome;
+                }
             }
+            self.note_disk_full().await;
             sleep(RETRY_INTERVAL).await;
         }
     }

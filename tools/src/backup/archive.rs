@@ -5,7 +5,7 @@
 //! in full, and its previous object is deleted.
 //!
 //! While archiving is on, the server renames obsolete segments instead of deleting them, and this thread deletes them once they are
-//! stored. If the store is unavailable, they accumulate up to the limits of [`retention`].
+//! stored. If the store is unavailable, they accumulate up to the limits in `retention`.
 
 mod retention;
 
