@@ -27,6 +27,15 @@ def number(node: Node, field: str) -> int:
     return int(resp.info(node)[field])
 
 
+def set_limit(leader: Node, followers: list[Node], limit: int) -> None:
+    """The leader comes last, because it would give way to a follower with a higher limit."""
+    command = ["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru"]
+    for node in followers:
+        node.call(*command)
+    wait_for("the followers' limits", lambda: leader.call("INFO", "replication").count(b"value=%d\r" % limit) == len(followers))
+    leader.call(*command)
+
+
 def fill(node: Node, partitions: set[int]) -> None:
     """Writes to these partitions until the node evicts."""
     tags = [key_in(partition) for partition in partitions]
@@ -108,7 +117,8 @@ def full_cache_drains(cluster: ShardedCluster) -> None:
     main, other = (group.leader() for group in cluster.groups.values())
     wait_for("the flushed keys to be freed", lambda: number(main, "used_memory") < number(other, "used_memory") + (8 << 20))
     for name, node in (("main", main), ("g1", other)):
-        node.call("CONFIG", "SET", "maxmemory", resp.charged_memory(node) + HEADROOM_BYTES, "maxmemory-policy", "allkeys-lru")
+        limit = resp.charged_memory(node) + HEADROOM_BYTES
+        set_limit(node, cluster.groups[name].followers(), limit)
         fill(node, cluster.partitions_of(name))
     assert "Group 'main' will evict about" in "".join(preview(cluster, "DRAIN", "g1")["warnings"])
 

@@ -4,21 +4,20 @@
 
 use super::{Context, ReplicaSet};
 use config::settings::Settings;
-use config::settings::extended::{DISK_LIMIT, HISTORY_PERCENT_MAX};
+use config::settings::extended::DISK_LIMIT;
 use replication::{Capacity, LargerVoter, Profile};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Settings of one node that decide what data survives while it leads.
-const COMPARED_SETTINGS: [&str; 3] = ["databases", "durability", "maxmemory-policy"];
+const COMPARED_SETTINGS: [&str; 4] = ["databases", "durability", "history-max-percent", "maxmemory-policy"];
 
 impl ReplicaSet {
     /// Publishes this node's profile. `unspillable_bytes` is its charged memory, or `None` while data can move to disk.
     pub(crate) fn report_profile(&self, settings: &Settings, unspillable_bytes: Option<u64>, has_expired_certificate: bool) {
         let capacity = capacity(settings);
         let is_overfull = unspillable_bytes.is_some_and(|bytes| Capacity::exceeds(bytes, capacity.memory_bytes));
-        let mut values = BTreeMap::from(COMPARED_SETTINGS.map(|name| (name.to_owned(), settings.value(name).expect("it is a setting"))));
-        values.insert("history-max-percent".to_owned(), HISTORY_PERCENT_MAX.get::<u64>(settings).to_string());
+        let values = BTreeMap::from(COMPARED_SETTINGS.map(|name| (name.to_owned(), settings.value(name).expect("it is a setting"))));
         self.raft().report_profile(Profile { capacity, is_overfull, has_expired_certificate, settings: values });
     }
 }
