@@ -108,10 +108,17 @@ fn restart(_: &Cluster, state: &State, group: &Group) -> Option<Step> {
     {
         return None;
     }
-    Some(match group.members.iter().find(|member| member.name != target.name) {
+    // A rollout that lowers the memory limit of a full cache has no successor for the last leader, whose restart causes an election.
+    let is_undersized = |member: &Member| {
+        let mut peers = group.leader().into_iter().flat_map(|(_, view)| &view.members);
+        peers.any(|peer| peer.peer_address == member.peer_address && peer.undersized)
+    };
+    Some(match group.members.iter().find(|member| member.name != target.name && !is_undersized(member)) {
         Some(successor) if leads(target) => Step::TransferLeader { group: group.index, to: successor.name.clone() },
         // The disruption budget would never release a failed member that is the only one.
-        None if !is_healthy => Step::Replace { pod: target.name.clone(), resource_version: target.pod.as_ref()?.resource_version.clone() },
+        None if !is_healthy && group.members.len() == 1 => {
+            Step::Replace { pod: target.name.clone(), resource_version: target.pod.as_ref()?.resource_version.clone() }
+        }
         _ => Step::Restart { pod: target.name.clone(), uid: target.pod.as_ref()?.uid.clone() },
     })
 }

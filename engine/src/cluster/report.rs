@@ -36,6 +36,7 @@ fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
     let ports = metadata.iter().filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
     report["ports"] = json!(BTreeMap::from_iter(ports));
     report["problem"] = diagnosis.problems.get(&member.id).copied().map(Problem::description).into();
+    report["undersized"] = diagnosis.undersized.contains(&member.id).into();
     report["clock_offset_ms"] = diagnosis.clock_offsets_ms.get(&member.id).copied().into();
     report["cores"] = json!(metadata.get(CORES_KEY).and_then(|cores| cores.parse::<u16>().ok()));
     if let Some(fields) = report.as_object_mut() {

@@ -11,7 +11,13 @@ fn healthy() -> (Cluster, State) {
     let group = |index| {
         let name = |ordinal| cluster.pod_name(index, ordinal);
         let address = |ordinal| cluster.peer_address(&name(ordinal));
-        let peer = |ordinal| Peer { id: name(ordinal), peer_address: address(ordinal), health: "alive".to_owned(), problem: None };
+        let peer = |ordinal| Peer {
+            id: name(ordinal),
+            peer_address: address(ordinal),
+            health: "alive".to_owned(),
+            undersized: false,
+            problem: None,
+        };
         let member = |ordinal| Member {
             name: name(ordinal),
             peer_address: address(ordinal),
@@ -44,6 +50,16 @@ fn pod(state: &mut State, ordinal: usize) -> &mut Pod {
 
 fn report(state: &mut State, ordinal: usize) -> &mut Report {
     state.groups[0].members[ordinal].report.as_mut().unwrap()
+}
+
+#[test]
+fn leadership_does_not_move_to_an_undersized_member() {
+    let (cluster, mut state) = healthy();
+    pod(&mut state, 0).is_outdated = true;
+    report(&mut state, 0).members[1].undersized = true;
+    assert_eq!(next(&cluster, &state), "moved leadership to db-main-2");
+    report(&mut state, 0).members[2].undersized = true;
+    assert_eq!(next(&cluster, &state), "restarting db-main-0");
 }
 
 #[test]
