@@ -93,7 +93,7 @@ const GATEWAY: &[Row] = &[
         .action(Action::GatewayConfig)
         .is_secret(|args, index| is_secret_setting(args, 3, index))
         .says(
-            "(GET pattern [pattern...] | SET name value [name value...])",
+            "(GET pattern [pattern...] | SET name value [name value...] | RENEW name path)",
             "Reads and changes settings on behalf of the user who started the server.",
         ),
     Row::new("gateway|full", 3, Engine)
