@@ -65,6 +65,7 @@ class MemberSettings(unittest.TestCase):
             fill(cluster)
             for node in cluster.nodes:
                 wait_for_rows(node, "replica_set_undersized", 2)
+                self.assertEqual(sum(member["undersized"] for member in node.status()["members"]), 2)
             self.assert_reported(large, "maxmemory differs", f"{limit} at {small.peer_address}", f"{small.peer_address} cannot hold")
             wait_for("readiness", lambda: small.http("GET", "/readyz")[0] == 200)
             for arguments in ("", small.peer_address, f"{small.peer_address} --force"):
