@@ -38,6 +38,7 @@ use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use persistence::spill::policy::SharedSpill;
 use persistence::wal::barrier::BarrierProgress;
 use shards::MemoryLedger;
+use shards::headroom::HeadroomLedger;
 use shards::system::Records;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -90,6 +91,8 @@ pub struct SharedState {
     pub(crate) cursors: Cursors,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
+    /// Admits large writes.
+    pub(crate) headroom: Arc<HeadroomLedger>,
     /// The memory of history and timers, and which namespaces are full.
     pub(crate) memory_pressure: MemoryPressure,
     /// Every core's charged memory and client buffers.
@@ -213,6 +216,7 @@ impl SharedState {
             custom_metrics: CustomMetrics::default(),
             shares: ServerShares::default(),
             cursors: Cursors::default(),
+            headroom: Arc::new(HeadroomLedger::new(usize::from(placement.core_count()))),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
             memory_accounts: MemoryAccounts::new(placement.core_count()),

@@ -17,6 +17,8 @@ pub mod events;
 pub mod evict;
 mod expire;
 pub mod glob;
+#[doc(hidden)]
+pub mod headroom;
 pub mod hyperloglog;
 pub mod indexing;
 pub mod key;

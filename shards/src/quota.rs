@@ -140,11 +140,11 @@ impl Shard {
         !self.larges.is_empty()
     }
 
-    /// The memory of a large collection's elements, or zero for any other key. O(1).
+    /// The memory of a large collection, or zero for any other key. O(1).
     #[doc(hidden)]
     pub fn large_bytes_of(&self, db: Db, key: &[u8], now: u64) -> usize {
         let record = self.live_raw_record(db, &self.key(key), now).filter(|record| record.tag().is_large());
-        record.map_or(0, |record| self.larges.get(LargeId::of(record)).element_bytes())
+        record.map_or(0, |record| self.larges.get(LargeId::of(record)).bytes(&self.heap))
     }
 
     /// Corrects a database's usage for a change of [`Shard::large_bytes_of`], until [`Shard::weigh_larges`] measures it again.

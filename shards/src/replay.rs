@@ -241,7 +241,10 @@ impl LoggedCommand<'_> {
     fn run(&mut self, shard: &mut Shard, now: u64) -> Result<bool, String> {
         let changes = shard.changes();
         self.reply.clear();
+        // The command was admitted when it was logged.
+        let headroom = shard.headroom.take();
         (self.handler)(shard, &mut Call { args: self.args, key: self.key, db: self.db, now, reply: Reply::new(self.reply, Proto::Resp2) });
+        shard.headroom = headroom;
         match self.reply.first() {
             Some(b'-') => Err(format!("{} failed with {}", self.command.full_name, String::from_utf8_lossy(self.reply).trim_end())),
             _ => Ok(shard.changes() != changes),

@@ -233,6 +233,8 @@ pub struct Shard {
     pub(crate) budget_bytes: Option<usize>,
     /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger again.
     pub(crate) membership: Option<Box<Membership>>,
+    /// Set if large writes are admitted by their size.
+    pub(crate) headroom: Option<Box<crate::headroom::Headroom>>,
     pub(crate) defrag: Defrag,
     /// Per-database quotas.
     pub(crate) bounds: Bounds,
@@ -285,6 +287,7 @@ impl Shard {
             is_passive: false,
             budget_bytes: None,
             membership: None,
+            headroom: None,
             defrag: Defrag::default(),
             bounds: Bounds::default(),
             pool: Pool::default(),

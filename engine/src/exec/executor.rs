@@ -97,7 +97,7 @@ pub struct TimingBatch {
 const TIMING_BATCH_SLOW_NS_MIN: u64 = 1_000_000;
 
 /// The error for a command that may allocate when memory is exhausted.
-pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+pub const OUT_OF_MEMORY: &[u8] = shards::headroom::error_reply(None);
 
 /// The error for a write when `min-replicas-to-write` is not met.
 pub const TOO_FEW_REPLICAS: &[u8] = b"-NOREPLICAS Not enough good replicas to write.\r\n";

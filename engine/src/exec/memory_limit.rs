@@ -1,28 +1,82 @@
 //! Applies `maxmemory` and its [reserve](crate::memory::reserve) to the requests of a shard.
 
-use crate::exec::executor::Executor;
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::memory::MemoryBudget;
 use crate::memory::pressure::Scope;
-use crate::memory::reserve::{WRITE_BYTES_MIN, allocation_of};
+use crate::memory::reserve::allocation_of;
 use crate::shared_state::SharedState;
-use base::request::Job;
+use base::request::{Job, Request};
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::Db;
-use shards::command::{Command, Flags, STRING_BYTES_MAX};
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, STRING_BYTES_MAX};
+use shards::headroom::{UNCHECKED_BYTES_MAX, Write};
 use shards::stores::Allocation;
 use shards::wire::Args;
 
+/// Whether a write is admitted by its size, and not only by whether memory is full.
+#[inline(always)]
+pub(crate) fn may_be_large(command: &Command, args: Args<'_>) -> bool {
+    command.flags.has(Flags::AMPLIFIES) || args.size_bytes() > UNCHECKED_BYTES_MAX
+}
+
 impl Executor {
-    /// Whether a write is too large for `maxmemory`, whatever is evicted for it.
-    #[inline(always)]
-    pub(crate) fn can_never_fit(&self, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
-        let may_be_large = command.flags.has(Flags::AMPLIFIES) || args.size_bytes() as u64 > WRITE_BYTES_MIN;
-        may_be_large && self.exceeds_maxmemory(command, args, db, now)
+    /// Why a command that [may be large](may_be_large) does not fit. Otherwise claims its memory.
+    #[cold]
+    pub(crate) fn large_write_error(&mut self, job: &Job<'_>, command: &Command) -> Option<&'static [u8]> {
+        if self.can_never_fit(command, job.args, job.db, job.now) {
+            return Some(OUT_OF_MEMORY);
+        }
+        // Otherwise a pipeline of large writes would outrun the evictions that it causes.
+        if self.shard.has_quota_debt() {
+            self.shard.pay_quota_debt(usize::MAX, job.now);
+            self.tell_removed(job.now);
+        }
+        let write = Write { command, args: job.args, db: job.db };
+        let admitted = if command.flags.has(Flags::AMPLIFIES) {
+            self.shard.admit_amplified(write, job.now)
+        } else if self.granted {
+            Ok(())
+        } else {
+            self.shard.admit_arguments(&[write], job.now)
+        };
+        self.count_quota_refusal();
+        admitted.err()
     }
 
+    /// Why the arguments of a transaction do not fit on this shard. Otherwise claims their memory.
+    pub(crate) fn arguments_error(&mut self, requests: &[Request], now: u64) -> Option<&'static [u8]> {
+        if requests.iter().map(|request| request.bytes.len()).sum::<usize>() <= UNCHECKED_BYTES_MAX {
+            return None;
+        }
+        let writes: Vec<_> = requests
+            .iter()
+            .map(|request| Write { command: COMMANDS_BY_NUMBER[usize::from(request.command)], args: request.args(), db: request.db })
+            .collect();
+        let admitted = self.shard.admit_arguments(&writes, now);
+        self.count_quota_refusal();
+        admitted.err()
+    }
+
+    /// Lets other cores see what the last requests have added or freed.
+    pub(crate) fn sync_headroom(&mut self) {
+        self.shard.sync_headroom(None);
+        // A cross-shard write keeps its claim until it has run.
+        if self.holds.is_empty() {
+            self.shard.release_claims();
+        }
+    }
+
+    /// Counts the write that the shard has refused for its namespace's quota, if there is one.
+    pub(crate) fn count_quota_refusal(&mut self) {
+        if let Some(db) = self.shard.take_quota_refusal() {
+            self.quotas.count(db).refusals += 1;
+        }
+    }
+
+    /// Whether a write is too large for `maxmemory`, whatever is evicted for it.
     #[cold]
-    fn exceeds_maxmemory(&self, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
+    pub(crate) fn can_never_fit(&self, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
         // A transaction was admitted by the size of its arguments, and must not stop halfway for that.
         if self.granted && !command.flags.has(Flags::AMPLIFIES) {
             return false;

@@ -35,27 +35,32 @@ impl Executor {
         out: &mut Vec<u8>,
     ) {
         let (ruled, changes_before) = (self.keys_with_ttl_rules(job, command), self.shard.changes());
-        let large_bytes = self.large_bytes_named(job, command);
+        let other = other_db(command, job.args).filter(|db| *db != job.db && db.0 < self.shard.db_count());
+        let large_bytes = [Some(job.db), other].map(|db| db.map(|db| (db, self.large_bytes_named(job, command, db))));
         self.perform_indexed(job, command, handler, out);
+        self.count_quota_refusal();
         if self.shard.changes() != changes_before {
-            let large_bytes_after = self.large_bytes_named(job, command);
-            self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
+            for (db, before) in large_bytes.into_iter().flatten() {
+                let after = self.large_bytes_named(job, command, db);
+                self.shard.note_large_change(db, before, after);
+                self.shard.sync_headroom(Some(db));
+            }
             if !ruled.is_empty() {
                 self.apply_ttl_rules(&ruled, job, command.properties().has(Attribute::Persists));
             }
         }
     }
 
-    /// The memory of the large collections that a command names in its own namespace, if that has a memory quota.
-    fn large_bytes_named(&self, job: &Job<'_>, command: &Command) -> usize {
-        if !self.shard.has_larges() || self.settings.namespaces.get(job.db).is_none_or(|namespace| namespace.bytes_max == 0) {
+    /// The memory of the large collections that a command names in a namespace, if that has a memory quota.
+    fn large_bytes_named(&self, job: &Job<'_>, command: &Command, db: Db) -> usize {
+        if !self.shard.has_larges() || self.settings.namespaces.get(db).is_none_or(|namespace| namespace.bytes_max == 0) {
             return 0;
         }
         // Not only the written keys: `XREADGROUP` declares its keys as read, and grows their consumer groups.
         let mut keys: Vec<&[u8]> = keys_of(command, job.args).map(|index| job.args.get(index)).collect();
         keys.sort_unstable();
         keys.dedup();
-        keys.iter().map(|key| self.shard.large_bytes_of(job.db, key, job.now)).sum()
+        keys.iter().map(|key| self.shard.large_bytes_of(db, key, job.now)).sum()
     }
 
     /// Why a write that may use its namespace's [reserve](crate::memory::reserve) is refused.

@@ -8,6 +8,7 @@ use super::pressure::Scope;
 use config::namespaces::Namespace;
 use config::settings::Settings;
 use shards::command::{Command, Flags};
+use shards::headroom::{SMALL_WRITE_BYTES_MAX, SPILLED_WRITE_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
 use std::collections::BTreeMap;
@@ -20,9 +21,7 @@ const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 const RESERVE_KEYS_MIN: u64 = 1000;
 /// A write larger than a whole memory limit is refused, unless it is at most this large.
-pub(crate) const WRITE_BYTES_MIN: u64 = 1 << 20;
-/// The same with a disk tier, which takes values of up to this size.
-const SPILLED_WRITE_BYTES_MIN: u64 = 16 << 20;
+const WRITE_BYTES_MIN: u64 = SMALL_WRITE_BYTES_MAX as u64;
 /// A write must leave this fraction of `maxmemory` to tables and to the rounding of its allocations.
 const WRITE_MARGIN_DIVISOR: u64 = 16;
 
@@ -61,7 +60,7 @@ impl Reserves {
             return u64::MAX;
         }
         let capacity = settings.memory_bytes_max.saturating_sub(self.fixed_bytes.load(Ordering::Relaxed) as u64);
-        let bytes_min = if has_disk_tier { SPILLED_WRITE_BYTES_MIN } else { WRITE_BYTES_MIN };
+        let bytes_min = if has_disk_tier { SPILLED_WRITE_BYTES_MAX as u64 } else { WRITE_BYTES_MIN };
         (capacity - capacity / WRITE_MARGIN_DIVISOR).max(bytes_min)
     }
 }

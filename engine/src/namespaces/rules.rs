@@ -6,7 +6,7 @@ use shards::command::{Command, Flags};
 use shards::wire::Args;
 
 pub(crate) const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
-pub(crate) const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
+pub(crate) const TOO_MUCH_MEMORY: &[u8] = shards::headroom::error_reply(Some(shards::Db(0)));
 pub(crate) const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
 
 /// Whether a command may grow its own namespace or another.

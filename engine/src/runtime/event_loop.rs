@@ -321,6 +321,7 @@ impl<K: Kernel> Core<K> {
             || self.clients.has_work()
             || self.replication.has_work(&self.executor.effects, &self.executor.journal)
             || self.has_index_work()
+            || self.has_quota_work()
             || self.executor.shard.has_ledger_work() && self.may_reclaim_memory(Reclaim::Evict)
         {
             return Wait::Poll;

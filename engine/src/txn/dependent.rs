@@ -19,7 +19,7 @@ use shards::command::lists::MoveApart;
 use shards::command::properties::Transfer;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
 use shards::wal::Lsn;
-use shards::{Db, Excerpt, Slot};
+use shards::{Db, Excerpt, Shard, Slot};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -216,13 +216,25 @@ impl Executor {
     pub(crate) fn store_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
         for Replacement { db, key, record, .. } in records {
             let key = self.shard.key(key);
-            match record {
-                Some(bytes) => self.shard.import(*db, &key, bytes, now).expect("a shard exported it"),
-                None => _ = self.shard.delete(*db, &key, now),
-            }
+            self.replace_key(*db, key.bytes, now, |shard| match record {
+                Some(bytes) => shard.import(*db, &key, bytes, now).expect("a shard exported it"),
+                None => _ = shard.delete(*db, &key, now),
+            });
             self.metrics.cross_shard_bytes += record.as_ref().map_or(0, Vec::len) as u64;
         }
         self.propagate_records(records, now)
+    }
+
+    /// Changes a key outside a command's handler, and keeps the usage of its namespace up to date.
+    pub(super) fn replace_key<R>(&mut self, db: Db, key: &[u8], now: u64, replace: impl FnOnce(&mut Shard) -> R) -> R {
+        if !self.quotas.rule_writes() {
+            return replace(&mut self.shard);
+        }
+        let before = self.shard.large_bytes_of(db, key, now);
+        let result = replace(&mut self.shard);
+        self.shard.note_large_change(db, before, self.shard.large_bytes_of(db, key, now));
+        self.shard.sync_headroom(Some(db));
+        result
     }
 
     /// Passes stored records on to the change index, the WAL, the quotas and replicas.

@@ -27,6 +27,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::wal::buffer::PartTag;
 use shards::command::Flags;
+use shards::headroom::SMALL_WRITE_BYTES_MAX;
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
@@ -177,6 +178,10 @@ impl Transactions {
     fn admits(&self, plan: &SplitPlan, executor: &mut Executor, transfer: &ShardTransfer, shared: &WriteAdmission, now: u64) -> bool {
         if !plan.has(Flags::WRITE) {
             return true;
+        }
+        // Only the owners know how much of a large write replaces existing values.
+        if plan.request_bytes() > SMALL_WRITE_BYTES_MAX && plan.request_bytes() > executor.shard.server_headroom_bytes() {
+            return false;
         }
         let may_fail = executor.may_refuse_writes() || self.rejects_writes(executor, transfer) || shared.0.load(Ordering::Acquire) > 0;
         let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);

@@ -7,11 +7,12 @@ use crate::txn::runner::Runner;
 use crate::txn::split::drop_repeats;
 use base::request::Request;
 use netio::Kernel;
+use shards::command::changes::written_keys;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::events::Classes;
 use shards::modified_keys::{Fate, Touch};
 use shards::wire::Args;
-use shards::{Db, Key, KeySeed, Shard, ShardConfig};
+use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 
 /// Created on first use, and kept empty between uses.
 #[derive(Default)]
@@ -35,9 +36,12 @@ impl ScratchShard {
 impl<K: Kernel> Runner<'_, K> {
     /// Returns the reply and the records written, in order. That includes unchanged values, since `WATCH` must notice the write.
     pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
-        let Runner { executor, kernel, txn, shared, .. } = self;
+        let Runner { executor, kernel, txn, shared, placement, .. } = self;
         let scratch = txn.scratch.get(executor, shared.key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
+        let targets = written_keys(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), request.db);
+        let owner = targets.last().map_or(0, |(_, key)| placement.core_of(Slot::of(key)).0);
+        scratch.borrow_headroom(&shared.headroom, usize::from(owner));
         for ((db, key), excerpt) in excerpts {
             excerpt.iter().for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
         }

@@ -1,5 +1,6 @@
 //! Limits on client resources: input that arrives faster than it is executed, unread output, and the number of connections.
 
+mod large_writes;
 mod memory_limits;
 mod repetition;
 

@@ -21,6 +21,8 @@ const EAGER_COPY_BYTES_MAX: usize = 16 * 1024;
 pub struct Excerpt {
     content: Content,
     expires_at: Option<Deadline>,
+    /// The memory of the whole key.
+    memory_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -115,7 +117,7 @@ impl Shard {
             (_, kind) if found.is_large => Content::InPlace(kind),
             _ => Content::Record(self.export(db, key, now)?),
         };
-        Some(Excerpt { content, expires_at: found.deadline })
+        Some(Excerpt { content, expires_at: found.deadline, memory_bytes: self.memory_of(db, key, now) })
     }
 
     /// The first and last element of a list.
@@ -135,6 +137,9 @@ impl Shard {
     /// If the exporting shard was corrupt.
     pub fn put_excerpt(&mut self, db: Db, key: &Key<'_>, excerpt: &Excerpt, now: u64) {
         let (expiry, mut placeholder) = (excerpt.expires_at.map_or(Expiry::Never, Expiry::At), Packer::default());
+        if let Some(headroom) = &mut self.headroom {
+            headroom.note_original(db, key.bytes, excerpt.memory_bytes);
+        }
         match &excerpt.content {
             Content::Record(record) => self.import(db, key, record, now).expect("a shard exported it"),
             Content::Elements(kind, packed) => self.put_packed(db, key, *kind, packed, expiry, now),

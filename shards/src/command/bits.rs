@@ -195,6 +195,9 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut result = result.unwrap_or_default();
     operation.finish(&mut result, &mask);
     let destination = call.key_at(shard, 2);
+    if !call.may_store(shard, call.db, &destination, result.len()) {
+        return;
+    }
     if result.is_empty() {
         shard.delete(call.db, &destination, call.now);
     } else {

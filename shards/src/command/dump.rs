@@ -1,6 +1,7 @@
 //! `DUMP` and `RESTORE`, using the serialization format of Redis and Valkey.
 
 use super::{Call, errors};
+use crate::headroom::packed_bytes;
 use crate::key::{Db, Key};
 use crate::rdb;
 use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
@@ -49,6 +50,10 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             shard.delete(call.db, &call.key, call.now);
         }
         _ => {
+            let key = call.key;
+            if !call.may_store(shard, call.db, &key, packed_bytes(value.0, &value.1)) {
+                return;
+            }
             shard.put_value(call.db, &call.key, value, expiry, call.now);
             if let Some(usage) = options.usage {
                 shard.set_usage(call.db, &call.key, usage, call.now);

@@ -132,6 +132,10 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !shard.is_portable(call.db, &source, call.now) {
         return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
+    let bytes = shard.memory_of(call.db, &source, call.now);
+    if !call.may_store(shard, target_db, &target, bytes) {
+        return;
+    }
     copy_record(shard, (call.db, &source), (target_db, &target), call.now);
     call.reply.integer(1);
 }
@@ -148,6 +152,9 @@ pub fn r#move(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     if !shard.is_portable(call.db, &call.key, call.now) {
         return call.reply.error(errors::TOO_LONG_TO_CARRY);
+    }
+    if !call.may_move(shard, target_db) {
+        return;
     }
     relocate(shard, (call.db, &call.key), (target_db, &call.key), call.now);
     call.reply.integer(1);

@@ -46,7 +46,8 @@ pub struct Properties {
     /// Whether a request writes only if its key does not exist.
     pub(crate) requires_absence: Condition,
     pub(super) padded_bytes: fn(Args<'_>) -> u64,
-    pub(super) copied_bytes: CopiedBytes,
+    /// Set for the writes of JSON values.
+    pub(crate) copied_bytes: Option<CopiedBytes>,
     pub(super) is_secret: fn(Args<'_>, usize) -> bool,
 }
 
@@ -79,7 +80,7 @@ impl Properties {
         replaces_value: |_| false,
         requires_absence: |_| false,
         padded_bytes: |_| 0,
-        copied_bytes: |_, _, _, _| 0,
+        copied_bytes: None,
         is_secret: |_, _| false,
     };
 
@@ -100,7 +101,7 @@ impl Properties {
             return true;
         }
         // Counting the copies evaluates a path a second time, which only a small limit needs.
-        bytes_max < json::SIZE_MAX as u64 && (self.copied_bytes)(shard, args, db, now) > bytes_max
+        bytes_max < json::SIZE_MAX as u64 && self.copied_bytes.is_some_and(|copied_bytes| copied_bytes(shard, args, db, now) > bytes_max)
     }
 
     /// Whether the argument at `index` is a credential, which no log may show.

@@ -6,6 +6,7 @@ use crate::collection::WrongKind;
 use crate::collection::elements::{Editor, Elements};
 use crate::collection::pack::Packer;
 use crate::collection::set::Algebra;
+use crate::headroom::collection_bytes;
 use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
 use crate::wire::Reply;
@@ -290,6 +291,9 @@ fn store_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) 
     if combined.is_some() {
         let members = packer.len();
         let target = call.key_at(shard, 1);
+        if !call.may_store(shard, call.db, &target, collection_bytes(Kind::Set, members, packer.bytes())) {
+            return;
+        }
         shard.put_set(call.db, &target, packer, call.now);
         call.reply.integer(members as i64);
     }

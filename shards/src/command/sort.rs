@@ -303,6 +303,9 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[
         }
     }
     let (count, destination) = (packer.len(), call.key_at(shard, destination));
+    if !call.may_store(shard, db, &destination, bytes) {
+        return;
+    }
     if count == 0 {
         shard.delete(db, &destination, now);
     } else {

@@ -203,6 +203,9 @@ impl Shard {
             self.defer_to_spilling();
             return true;
         }
+        if self.awaits_quota_debt() && !self.heap.is_almost_full() {
+            return true;
+        }
         let Some(mut member) = self.membership.take() else { return self.reclaim_alone(now) };
         self.budget_bytes = None;
         let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, EVICTIONS_PER_CALL_MAX, now);
@@ -316,7 +319,7 @@ impl Shard {
 
     /// Used memory without deleted collections that are still being freed, the stores' uncharged memory and what is about to be spilled.
     #[inline(always)]
-    pub(super) fn retained_bytes(&self) -> usize {
+    pub(crate) fn retained_bytes(&self) -> usize {
         self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes() + self.disk_credit_bytes())
     }
 

@@ -339,6 +339,9 @@ impl Shard {
     /// partition.
     pub(crate) fn before_replacing_dbs(&mut self, dbs: &[Db]) {
         self.indexing.note_databases(dbs);
+        if let Some(headroom) = &mut self.headroom {
+            headroom.invalidate();
+        }
         self.digest_before_replacing(|_, db| dbs.contains(&db));
         let Some(walk) = &mut self.walk else { return };
         let is_finished =

@@ -1,6 +1,7 @@
 //! Admission on a shard: whether its WAL, its namespaces and the server's memory can take a write.
 
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::memory_limit::may_be_large;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::Slot;
@@ -62,7 +63,7 @@ impl Executor {
         {
             return Err(error);
         }
-        if self.lacks_memory(demand, now) { Err(OUT_OF_MEMORY) } else { Ok(()) }
+        self.memory_error(demand, now).map_or(Ok(()), Err)
     }
 
     /// Whether [`Executor::admit`] can refuse a write for another reason than the server's memory.
@@ -123,26 +124,38 @@ impl Executor {
     }
 
     #[inline(always)]
-    fn lacks_memory(&mut self, demand: Demand<'_>, now: u64) -> bool {
+    fn memory_error(&mut self, demand: Demand<'_>, now: u64) -> Option<&'static [u8]> {
         match demand {
+            Demand::Command(_, command) if !command.flags.has_any(MAY_ALLOCATE) => None,
             Demand::Command(job, command) => {
-                let is_refused = command.flags.has_any(MAY_ALLOCATE)
-                    && (self.can_never_fit(command, job.args, job.db, now)
-                        || (!self.shard.make_room(now) && self.is_refused_when_full(job, command)));
+                if may_be_large(command, job.args)
+                    && let Some(error) = self.large_write_error(job, command)
+                {
+                    return Some(error);
+                }
+                let is_refused = !self.shard.make_room(now) && self.is_refused_when_full(job, command);
                 // An admitted command logs the evictions together with its own changes.
                 if is_refused && (self.journal.is_on() || self.effects.is_on()) {
                     self.tell_removed(now);
                 }
-                is_refused
+                is_refused.then_some(OUT_OF_MEMORY)
             }
-            Demand::Part { requests, needs_memory, .. } => {
-                (needs_memory && !self.has_room(now)) || (growing(requests).next().is_some() && self.lacks_reserve(now))
+            Demand::Part { requests, needs_memory, .. } => self.arguments_error(requests, now).or_else(|| {
+                let is_full = (needs_memory && !self.has_room(now)) || (growing(requests).next().is_some() && self.lacks_reserve(now));
+                is_full.then_some(OUT_OF_MEMORY)
+            }),
+            Demand::CrossShard(request) | Demand::Size(request) | Demand::Reserve(request, _)
+                if may_be_large(command_of(request), request.args())
+                    && self.can_never_fit(command_of(request), request.args(), request.db, now) =>
+            {
+                Some(OUT_OF_MEMORY)
             }
+            // These claim their memory as a command or in parts, when they run.
+            Demand::CrossShard(_) | Demand::Size(_) => None,
             Demand::Reserve(request, _) => {
-                self.can_never_fit(command_of(request), request.args(), request.db, now) || self.lacks_reserve(now)
+                self.arguments_error(std::slice::from_ref(request), now).or_else(|| self.lacks_reserve(now).then_some(OUT_OF_MEMORY))
             }
-            Demand::Memory => !self.has_room(now),
-            Demand::CrossShard(request) | Demand::Size(request) => self.can_never_fit(command_of(request), request.args(), request.db, now),
+            Demand::Memory => (!self.has_room(now)).then_some(OUT_OF_MEMORY),
         }
     }
 }

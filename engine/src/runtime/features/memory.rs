@@ -9,6 +9,10 @@ use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use base::slot_map::CoreId;
 use netio::Kernel;
+use shards::headroom::Limits;
+
+/// The keys that a namespace evicts for its quota between two batches of requests.
+const QUOTA_EVICTIONS_PER_STEP: usize = 256;
 
 impl Server for SharedState {
     fn used_bytes(&self) -> u64 {
@@ -73,6 +77,7 @@ impl<K: Kernel> Core<K> {
     fn balance_memory(&mut self) {
         let now = self.now_ms();
         self.executor.shard.sync_ledger(now);
+        self.executor.sync_headroom();
         if self.executor.shard.is_over_budget() && self.may_reclaim_memory(Reclaim::Evict) {
             self.executor.has_room(now);
             self.run_key_hooks();
@@ -80,6 +85,28 @@ impl<K: Kernel> Core<K> {
         while let Some(debtor) = self.executor.shard.take_new_debtor() {
             self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
         }
+    }
+
+    /// Evicts for the quotas that large writes have exceeded, and wakes the other cores that must.
+    #[inline(never)]
+    fn balance_quotas(&mut self) {
+        if self.has_quota_work() {
+            let now = self.now_ms();
+            self.executor.sync_headroom();
+            self.executor.shard.pay_quota_debt(QUOTA_EVICTIONS_PER_STEP, now);
+            self.executor.tell_removed(now);
+            self.run_key_hooks();
+        }
+        for debtor in self.shared.headroom.take_new_debtors() {
+            if debtor != usize::from(self.id.0) {
+                self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_quota_work(&self) -> bool {
+        self.executor.quotas.rule_writes() && self.executor.shard.has_quota_debt() && self.may_reclaim_memory(Reclaim::Evict)
     }
 
     /// Whether background work may change the shard, and evictions can be logged.
@@ -113,12 +140,30 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
         if self.transfer.is_available() {
             self.executor.update_memory_pressure(self.id, &self.shared, &self.memory, self.now.monotonic, is_urgent);
+            self.share_headroom();
         }
+    }
+
+    fn share_headroom(&mut self) {
+        let settings = &self.executor.settings;
+        let is_replica = self.member.is_replica(settings);
+        let namespaces = settings.namespaces.iter().filter(|namespace| namespace.db.0 < settings.db_count);
+        let scopes = namespaces.map(|namespace| (Some(namespace.db), namespace.bytes_max)).chain([(None, settings.memory_bytes_max)]);
+        let limits = Limits {
+            index: usize::from(self.id.0),
+            partitions: self.placement.partitions_of(self.id),
+            overhead_bytes: self.memory.fixed_bytes,
+            bytes_max: scopes.filter(|(_, bytes)| *bytes > 0 && !is_replica).map(|(scope, bytes)| (scope, bytes as usize)).collect(),
+        };
+        self.executor.shard.share_headroom(&self.shared.headroom, limits);
     }
 
     /// Runs before and after the requests of an iteration.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
+        if self.executor.quotas.rule_writes() {
+            self.balance_quotas();
+        }
         let has_news = || !self.timers.is_quiet(self.now.monotonic) || self.executor.shard.needs_ledger_sync();
         if self.placement.core_count() > 1 && self.transfer.is_available() && has_news() {
             self.balance_memory();

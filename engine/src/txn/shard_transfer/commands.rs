@@ -141,13 +141,17 @@ impl<K: Kernel> Runner<'_, K> {
             && let Some(mut target) = records.pop()
         {
             let mut source = shard_of(shards, source_core).shard.take().expect("no command is running");
+            let source_bytes = source.large_bytes_of(request.db, from.bytes, now);
             shard_of(shards, target_core).with(self.executor, |executor| {
                 let placeholder = target.record.take().expect("the target was written");
-                let copied = executor.shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now);
+                let copied = executor.replace_key(target.db, to.bytes, now, |shard| {
+                    shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now)
+                });
                 executor.metrics.cross_shard_bytes += copied as u64;
                 target.record = executor.logs(target.db).then(|| executor.shard.export(target.db, &to, now)).flatten();
                 executor.propagate_records(&[target], now);
             });
+            source.note_large_change(request.db, source_bytes, source.large_bytes_of(request.db, from.bytes, now));
             shard_of(shards, source_core).shard = Some(source);
         }
         decision

@@ -302,6 +302,9 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
             results.dedup_by(|later, earlier| later.1 == earlier.1);
             let scored: Vec<(&[u8], f64)> = results.iter().map(|(score, member)| (&member[..], *score)).collect();
             let target = call.key_at(shard, index);
+            if !call.may_store_scored(shard, &target, &scored) {
+                return;
+            }
             shard.store_sorted_set(call.db, &target, &scored, call.now);
             call.reply.integer(scored.len() as i64);
         }

@@ -276,6 +276,9 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
     let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else { return };
     let scored = members.sorted();
     let target = call.key_at(shard, 1);
+    if !call.may_store_scored(shard, &target, &scored) {
+        return;
+    }
     shard.store_sorted_set(call.db, &target, &scored, call.now);
     call.reply.integer(scored.len() as i64);
 }

@@ -238,6 +238,9 @@ pub fn zrangestore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         set.visit(selection.ranks(&set), Direction::Up, &mut |member, score| members.push((member.to_vec(), score)));
     }
     let scored: Vec<(&[u8], f64)> = members.iter().map(|(member, score)| (&member[..], *score)).collect();
+    if !call.may_store_scored(shard, &target, &scored) {
+        return;
+    }
     shard.store_sorted_set(call.db, &target, &scored, call.now);
     call.reply.integer(scored.len() as i64);
 }

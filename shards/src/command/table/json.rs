@@ -28,12 +28,12 @@ macro_rules! handler {
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
     writes("json.arrappend", -4, handler!(update::arrappend), GROWS, INSERT)
-        .copied_bytes(copies::of_insert)
+        .copied_bytes(Some(copies::of_insert))
         .says("key path value...", "Appends values to the JSON arrays at a path."),
     reads("json.arrindex", -4, handler!(read::arrindex))
         .says("key path value [start [stop]]", "Finds the first index of a value in the JSON arrays at a path."),
     writes("json.arrinsert", -5, handler!(update::arrinsert), GROWS, INSERT)
-        .copied_bytes(copies::of_insert)
+        .copied_bytes(Some(copies::of_insert))
         .says("key path index value...", "Inserts values into the JSON arrays at a path."),
     reads("json.arrlen", -2, handler!(read::len, Kind::Array))
         .about("8.0.0", PER_MATCH)
@@ -50,7 +50,7 @@ const COMMANDS: &[Row] = &[
     reads("json.get", -2, handler!(read::get))
         .says("key [INDENT indent] [NEWLINE newline] [SPACE space] [path...]", "Returns the values at one or more paths as JSON text."),
     writes("json.merge", 4, handler!(set::merge), GROWS, UPDATE)
-        .copied_bytes(copies::of_set)
+        .copied_bytes(Some(copies::of_set))
         .says("key path value", "Applies a JSON Merge Patch to the values at a path."),
     Row::new("json.mget", -3, handler!(read::mget))
         .about("8.0.0", PER_VALUE)
@@ -63,7 +63,7 @@ const COMMANDS: &[Row] = &[
         .flags(GROWS)
         .keys(1, -1, 3, UPDATE)
         .spread(Spread::Borrow)
-        .copied_bytes(copies::of_mset)
+        .copied_bytes(Some(copies::of_mset))
         .level(FeatureLevel::V4)
         .writes(Form::Outcome, Events::Write(Classes::MODULE, "json.mset"))
         .says("(key path value)...", "Sets values in several JSON documents, all or none."),
@@ -77,11 +77,11 @@ const COMMANDS: &[Row] = &[
         .says("key [path]", "Counts the members of the JSON objects at a path."),
     reads("json.resp", -2, handler!(read::resp)).says("key [path]", "Returns the JSON values at a path as nested RESP arrays."),
     writes("json.set", -4, handler!(set::set), GROWS, UPDATE)
-        .copied_bytes(copies::of_set)
+        .copied_bytes(Some(copies::of_set))
         .replaces_value(|args| matches!(args.get(2), b"$" | b"."))
         .says("key path value [NX | XX] [FPHA type]", "Stores a JSON document, or sets the values at a path."),
     writes("json.strappend", -3, handler!(update::strappend), GROWS, INSERT)
-        .copied_bytes(copies::of_strappend)
+        .copied_bytes(Some(copies::of_strappend))
         .says("key [path] value", "Appends to the JSON strings at a path."),
     reads("json.strlen", -2, handler!(read::len, Kind::String))
         .about("8.0.0", PER_MATCH)

@@ -106,7 +106,7 @@ impl Row {
         replaces_value: Condition;
         requires_absence: Condition;
         padded_bytes: fn(Args<'_>) -> u64;
-        copied_bytes: CopiedBytes;
+        copied_bytes: Option<CopiedBytes>;
         is_secret: fn(Args<'_>, usize) -> bool;
     }
 
