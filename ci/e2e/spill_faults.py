@@ -5,6 +5,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+from collections.abc import Sequence
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -126,6 +127,63 @@ class Standalone(unittest.TestCase):
         self.assertIn(client.call("EVAL", READ_UNDECLARED, 0, KEYS), range(1, KEYS))
         client = self.start_damaged("append", *CACHE)
         self.assertEqual({client.call("APPEND", key, "!") for key in range(KEYS)}, {1, len(VALUE) + 1})
+
+    def start_ruined(self, name: str, *flags: str, writes: Sequence[str], logged: Sequence[str] = ()) -> resp.Client:
+        """Makes every value of `writes` unreadable. With `logged`, first kills the server with those commands in its WAL."""
+        self.dir = self.root / name
+        client = self.start(*ALL_COLD, "--durability", "batch", *flags)
+        for line in writes:
+            self.assertNotIsInstance(client.call(*line.split()), resp.Error)
+        fill(client, "SET", "EX", 9000)
+        for line in logged:
+            self.assertNotIsInstance(client.call(*line.split()), resp.Error)
+        if logged:
+            self.server.kill()
+        for path in self.dir.glob("**/*.spill"):
+            with path.open("r+b") as file:
+                file.write(bytes(path.stat().st_size))
+                file.flush()
+                os.fsync(file.fileno())
+        return client
+
+    def test_every_blocking_read_misses(self) -> None:
+        writes = ["SET n 5", "HSET h f v", "JSON.SET j $ [1]", "FT.CREATE hashes SCHEMA f TAG"]
+        script = "return {redis.call('INCR', 'n'), redis.call('HSET', 'h', 'f', 'w'), redis.call('DEL', 'j')}"
+        requests: list[tuple[list[object], object]] = [
+            (["EVAL", script, 0], [1, 1, 0]),
+            (["FT.SEARCH", "hashes", "@f:{v}"], [0]),
+            (["DEBUG", "DIGEST"], b"0" * 40),
+        ]
+        for request, expected in requests:
+            with self.subTest(request[0]):
+                client = self.start_ruined(str(request[0]), *CACHE, "--enable-debug-command", "yes", writes=writes)
+                self.assertEqual(client.call(*request), expected)
+                self.assertEqual(set(read_all(client)), {None})
+                self.assertIsNone(client.call("JSON.GET", "j"))
+                client.call("SET", "commits the evictions", 1)
+                state = [client.call("GET", "n"), client.call("HGETALL", "h")]
+                self.server.kill()
+                client = self.start(*CACHE)
+                self.assertEqual([client.call("GET", "n"), client.call("HGETALL", "h")], state)
+                self.server.kill()
+
+    def test_replay_evicts_what_depends_on_a_damaged_value(self) -> None:
+        writes = ["SET counter 5", "SET replaced 5", "RPUSH {a}from x", "HSET hash a 1 b 2"]
+        logged = [
+            *("INCR counter", "INCR replaced", "SET replaced 1", "RPUSH {a}to y", "LMOVE {a}from {a}to LEFT LEFT", "HDEL hash a"),
+            *("SWAPDB 0 1", "SELECT 1", "INCR counter", "INCR replaced", "HDEL hash b", "HSET hash c 3", "RPUSH {a}to z", "SWAPDB 0 1"),
+        ]
+        self.start_ruined("replay", *CACHE, writes=writes, logged=logged)
+        for policy in ("noeviction", "volatile-lru"):
+            self.assertIn("cannot read cold data", self.refusal("--maxmemory-policy", policy))
+        client = self.start(*CACHE, "--durability", "batch")
+        self.assertEqual([client.call("EXISTS", "counter", "{a}from", "{a}to", "hash"), client.call("GET", "replaced")], [0, b"2"])
+        self.assertEqual(set(read_all(client)), {None})
+        wait_for("the count", lambda: count(client, "spill_damaged_keys") == KEYS + 4)
+        self.assertEqual(client.call("INCR", "counter"), 1)
+        self.server.kill()
+        # The evictions are in the WAL, so the policy no longer matters.
+        self.assertEqual(self.start().call("MGET", "counter", "replaced"), [b"1", b"2"])
 
     def test_other_data_stops_the_server(self) -> None:
         for name, policy, write, read in (

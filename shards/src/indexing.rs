@@ -141,7 +141,7 @@ impl Shard {
     /// Looks up a hash without counting an access.
     pub fn hash_view(&self, db: Db, key: &[u8], now: u64) -> Option<HashView<'_>> {
         let key = self.key(key);
-        let record = self.live_record(db, &key, now).filter(|record| record.kind() == Kind::Hash)?;
+        let record = Some(self.record(self.locate_readable(db, &key, now)?)).filter(|record| record.kind() == Kind::Hash)?;
         let elements = Elements::of(self.view_of(record, now), Kind::Hash);
         Some(HashView { elements, partition: key.partition(), expires_at: record.ends_at().map(|end| end.0) })
     }
@@ -150,7 +150,7 @@ impl Shard {
     /// detached hash has no addresses, nor has one with field TTLs.
     #[doc(hidden)]
     pub fn field_address(&self, db: Db, key: &[u8], field: &[u8], now: u64) -> Option<u32> {
-        match self.view_of(self.live_record(db, &self.key(key), now)?, now) {
+        match self.view_of(self.record(self.locate_readable(db, &self.key(key), now)?), now) {
             View::Large(Large::Hash(members), heap) if !members.is_detached() => members.find(heap, field).map(Handle::bits),
             _ => None,
         }

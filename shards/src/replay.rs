@@ -111,8 +111,10 @@ impl Shard {
         match entry.body {
             Body::Command(words) => {
                 let ReplayBuffers { mut spans, mut reply } = std::mem::take(&mut self.replay_buffers);
-                let result =
-                    self.logged_command(entry, words.spans(&mut spans), &mut reply).and_then(|mut command| run(self, &mut command));
+                let result = self.logged_command(entry, words.spans(&mut spans), &mut reply).and_then(|mut logged| {
+                    let is_lost = self.loses_command(logged.command, logged.args, entry.db, entry.clock_ms);
+                    if is_lost { Ok(()) } else { run(self, &mut logged) }
+                });
                 reply.clear();
                 reply.shrink_to(REPLY_BYTES_KEPT);
                 self.replay_buffers = ReplayBuffers { spans, reply };
@@ -120,10 +122,12 @@ impl Shard {
             }
             Body::Store { key, record: Some(record) } => {
                 let key = self.key_in(entry, key)?;
+                self.forget_lost_key(entry.db, key.bytes);
                 self.import(entry.db, &key, record, entry.clock_ms).map_err(|_| refused("malformed record"))
             }
             Body::Store { key, record: None } | Body::Evict { key } => {
                 let key = self.key_in(entry, key)?;
+                self.forget_lost_key(entry.db, key.bytes);
                 self.delete(entry.db, &key, entry.clock_ms);
                 Ok(())
             }
@@ -176,6 +180,7 @@ impl Shard {
     /// Empties the selected partitions of a database. Later ticks free the memory.
     fn clear_partitions(&mut self, db: Db, partitions: &dyn Fn(u16) -> bool) {
         self.before_replacing_dbs(&[db]);
+        self.move_lost_keys(partitions, |of| (of != db).then_some(of));
         let mut cleared = Keyspace::default();
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
             self.dbs[usize::from(db.0)].swap_partition(&mut cleared, &mut self.heap, PartitionId(partition));
@@ -189,6 +194,11 @@ impl Shard {
     /// Exchanges two databases' contents in some partitions.
     fn swap_partitions(&mut self, a: Db, b: Db, partitions: &dyn Fn(u16) -> bool) {
         self.before_replacing_dbs(&[a, b]);
+        self.move_lost_keys(partitions, |of| match of {
+            _ if of == a => Some(b),
+            _ if of == b => Some(a),
+            _ => Some(of),
+        });
         let Ok([one, other]) = self.dbs.get_disjoint_mut([a, b].map(|db| usize::from(db.0))) else { return };
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
             one.swap_partition(other, &mut self.heap, PartitionId(partition));

@@ -73,6 +73,7 @@ impl Savepoint {
         if self.records.contains_key(&key) {
             return;
         }
+        shard.evict_unreadable_key(key.0, &key.1, now);
         let record = shard.live_record(key.0, &shard.key(&key.1), now);
         if let Some(record) = record.filter(|record| record.kind() == Kind::String && record.value().len() > COPIED_STRING_BYTES_MAX)
             && let Some(ranges) = (command.properties().overwritten_ranges)(args)
@@ -120,7 +121,7 @@ impl Savepoint {
         }
         for touch in shard.take_touched().iter() {
             if let Touch::Key(db, key, fate @ (Fate::Expired | Fate::Withered | Fate::Evicted)) = touch
-                && shard.peek(db, &shard.key(key), now).is_none()
+                && shard.peek_metadata(db, &shard.key(key), now).is_none()
             {
                 shard.touch_key(db, key, fate);
             }

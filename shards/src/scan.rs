@@ -106,7 +106,7 @@ impl Shard {
         let mut digest = 0;
         self.scan_ranges(db, Cursor::default(), PARTITION_COUNT, &mut |record| {
             if let Some(record) = record.filter(|record| !record.is_over(now)) {
-                digest ^= self.digest_of_raw(record, record.key(), now);
+                digest ^= self.digest_of_raw(db, record, record.key(), now).unwrap_or(0);
             }
             true
         });
@@ -115,11 +115,12 @@ impl Shard {
 
     /// A digest of one value that ignores its key's name, or zero if the key does not exist.
     pub fn digest_of_value(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
-        self.live_raw_record(db, key, now).map_or(0, |record| self.digest_of_raw(record, b"", now))
+        self.live_raw_record(db, key, now).and_then(|record| self.digest_of_raw(db, record, b"", now)).unwrap_or(0)
     }
 
-    fn digest_of_raw(&self, record: Record<'_>, name: &[u8], now: u64) -> u64 {
-        Stored { shard: self, record: Record::trusted(&self.resolve_once(record)), now }.digest(name)
+    /// `None` if the value is unreadable and its key will be evicted.
+    pub(crate) fn digest_of_raw(&self, db: Db, record: Record<'_>, name: &[u8], now: u64) -> Option<u64> {
+        Some(Stored { shard: self, record: Record::trusted(&self.resolve_or_omit(db, record)?), now }.digest(name))
     }
 
     /// Statistics of a database's tables.

@@ -380,7 +380,7 @@ impl Shard {
             self.counts.hits -= 1;
             return Err(Deferred);
         }
-        self.limit_cold_copies();
+        self.limit_cold_copies_before(found.1);
         if self.evict_if_unreadable(db, key.partition(), found.1, now) {
             self.counts.hits -= 1;
             self.note_miss(db, key);

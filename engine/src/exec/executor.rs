@@ -148,6 +148,9 @@ impl Executor {
         let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
         let reply_from = out.len();
         let evicted_before = self.shard.counts().evicted;
+        if self.shard.spills() {
+            self.evict_unreadable_keys(job);
+        }
         let mut has_rules = false;
         if command.flags.has_any(NEEDS_ADMISSION) {
             if let Err(error) = self.admit(Demand::Command(job, command), job.now) {
@@ -266,6 +269,16 @@ impl Executor {
     #[inline(always)]
     pub(crate) fn awaits_disk(&self, command: u16, args: Args<'_>, db: Db) -> bool {
         self.shard.spills() && self.shard.awaits_disk(COMMANDS_BY_NUMBER[usize::from(command)], args, db, Reader::Request)
+    }
+
+    /// Turns the damaged values that a request uses into misses. A handler cannot stop halfway for one.
+    #[inline(never)]
+    fn evict_unreadable_keys(&mut self, job: &Job<'_>) {
+        let evictions = self.shard.damage_evictions();
+        self.shard.evict_unreadable_keys(COMMANDS_BY_NUMBER[usize::from(job.command)], job.args, job.db, job.now);
+        if self.shard.damage_evictions() != evictions {
+            self.tell_removed(job.now);
+        }
     }
 
     /// Takes the LSN that the last reply must wait for; zero if it can be sent now.

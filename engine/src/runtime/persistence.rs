@@ -94,10 +94,15 @@ impl<K: Kernel> Core<K> {
             RecoveryStep::Pending => {}
         }
         let delayed = recovery.delays_requests();
-        let is_over = recovery.poll_ready(&mut persistence_context!(self), self.wal.is_open() && !self.member.is_loading());
+        let is_ready = self.wal.is_open() && !self.member.is_loading() && !self.has_lost_protected_keys();
+        let is_over = recovery.poll_ready(&mut persistence_context!(self), is_ready);
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
         if is_over {
+            if self.executor.shard.spills() {
+                self.executor.shard.end_recovery();
+                self.executor.tell_removed(self.now.wall.0);
+            }
             self.with_system(|system| system.flush());
         }
         if releases && self.clients.pause().is_none() {

@@ -205,6 +205,9 @@ impl Executor {
             if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
                 self.revive(*db, key, now);
             }
+            if self.shard.evict_unreadable_input(command, request.args(), *db, key, now) {
+                self.tell_removed(now);
+            }
             let excerpt = self.shard.excerpt(command, request.args(), *db, &self.shard.key(key), now);
             self.metrics.cross_shard_bytes += excerpt.as_ref().map_or(0, Excerpt::size_bytes) as u64;
             ((*db, key.clone()), excerpt)

@@ -1,14 +1,19 @@
 //! Evicts keys whose cold value is unreadable, if their policy allows eviction. A client then sees a miss.
 //!
 //! The eviction is an ordinary one: it is logged, propagated and reported to observers.
+//! A command evicts its keys before it runs. A reader that cannot change the shard omits the key, and a search then evicts it.
 
 use super::stub::Stub;
 use super::{SpillId, with_value};
+use crate::command::{Command, Spread, keys_of};
 use crate::evict::Eviction;
-use crate::key::{Db, PartitionId};
+use crate::key::{Db, Key, PartitionId};
 use crate::modified_keys::Fate;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
+use crate::storage::record::Record;
+use crate::wire::Args;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Table entries visited per step of a search. Each is a cache miss, so a step takes about 0.1 ms.
@@ -33,14 +38,36 @@ pub struct DamageSearch {
 
 #[doc(hidden)]
 impl Shard {
-    /// Starts or stops evicting damaged values. Pass `None` unless this server decides which keys exist, and can log an eviction.
-    pub fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>) {
-        self.cold_mut().damage_log = log;
+    /// Starts or stops tolerating damaged values. Pass `None` unless this server decides which keys exist. While it `is_recovering`,
+    /// evictions are [postponed](super::lost).
+    pub fn set_damage_log(&mut self, log: Option<Arc<dyn DamageLog>>, is_recovering: bool) {
+        let cold = self.cold_mut();
+        cold.is_recovering = is_recovering && log.is_some();
+        cold.damage_log = log;
     }
 
-    /// Whether it has a [damage log](Shard::set_damage_log).
+    /// Whether it evicts a key as soon as its value turns out to be unreadable.
     pub fn evicts_damaged(&self) -> bool {
-        self.cold().damage_log.is_some()
+        self.cold.as_ref().is_some_and(|cold| cold.damage_log.is_some() && !cold.is_recovering)
+    }
+
+    /// Reads the cold values that a command uses, and evicts the keys of those that are unreadable.
+    pub fn evict_unreadable_keys(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) {
+        // A gathering read evicts as it goes, so that it never holds all of its values.
+        if !self.evicts_damaged() || command.spread == Spread::Gather || !(command.properties().uses_value)(args) {
+            return;
+        }
+        self.limit_cold_copies();
+        keys_of(command, args).for_each(|index| _ = self.evict_unreadable_key(db, args.get(index), now));
+    }
+
+    /// Like [`Shard::evict_unreadable_keys`], for one key. Returns whether it was evicted.
+    pub(crate) fn evict_unreadable_key(&mut self, db: Db, name: &[u8], now: u64) -> bool {
+        if !self.evicts_damaged() {
+            return false;
+        }
+        let key = self.key(name);
+        self.locate_live(db, &key, now).is_some_and(|(_, handle)| self.evict_if_unreadable(db, key.partition(), handle, now))
     }
 
     /// The number of keys that were evicted because their value was unreadable.
@@ -89,20 +116,60 @@ impl Shard {
     ///
     /// This covers blocking reads, which cannot wait for a search.
     pub(crate) fn evict_if_unreadable(&mut self, db: Db, partition: PartitionId, handle: Handle, now: u64) -> bool {
-        let cold = self.cold();
         let record = self.raw_record(handle);
-        let stub = Stub::of(record).expect("the caller checked the tag");
-        let Some(log) = &cold.damage_log else { return false };
-        if cold.copies.get(stub.id).is_some() || !self.is_evictable(db, record) {
-            return false;
-        }
-        if let Some(value) = log.try_read(stub.id) {
-            // The command finds it there.
-            cold.copies.get_or_insert_with(stub.id, || with_value(record, stub.tag, &value));
+        if !self.evicts_damaged() || !self.is_evictable(db, record) || self.try_load(record) {
             return false;
         }
         let key = record.key().to_vec();
         self.evict_damaged(db, partition, &key, now)
+    }
+
+    /// Reads a raw record's value if it is cold, and keeps a copy for [`Shard::record`]. Returns `false` if it is unreadable.
+    pub(super) fn try_load(&self, record: Record<'_>) -> bool {
+        let cold = self.cold();
+        let Some((stub, log)) = Stub::of(record).zip(cold.damage_log.as_ref()) else { return true };
+        if cold.copies.get(stub.id).is_some() {
+            return true;
+        }
+        let Some(value) = log.try_read(stub.id) else { return false };
+        cold.copies.get_or_insert_with(stub.id, || with_value(record, stub.tag, &value));
+        true
+    }
+
+    /// The handle of a live key, unless its value is unreadable and it will be evicted.
+    pub(crate) fn locate_readable(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Handle> {
+        let (_, handle) = self.locate_live(db, key, now)?;
+        let record = self.raw_record(handle);
+        (!self.may_omit(db, record) || self.try_load(record)).then_some(handle)
+    }
+
+    /// Like [`Shard::resolve_once`], but `None` if the value is unreadable and its key will be evicted.
+    pub(crate) fn resolve_or_omit<'s>(&'s self, db: Db, record: Record<'s>) -> Option<Cow<'s, [u8]>> {
+        if let Some(stub) = Stub::of(record)
+            && let Some(log) = &self.cold().damage_log
+            && self.cold().copies.get(stub.id).is_none()
+            && self.may_omit(db, record)
+        {
+            return Some(with_value(record, stub.tag, &log.try_read(stub.id)?).into());
+        }
+        Some(self.resolve_once(record))
+    }
+
+    /// Whether a search would evict this raw record if its value were unreadable.
+    fn may_omit(&self, db: Db, record: Record<'_>) -> bool {
+        record.is_stub() && self.is_evictable(db, record) && !self.is_tracked(db, record.key())
+    }
+
+    /// Whether a region link or a sink may still need the key.
+    pub(super) fn is_tracked(&self, db: Db, name: &[u8]) -> bool {
+        self.change_definitions().get(&db).is_some_and(|definition| definition.tracks(name))
+    }
+
+    pub(super) fn count_damage_eviction(&mut self, db: Db, name: &[u8]) {
+        self.counts.evicted += 1;
+        self.cold_mut().damage_evictions += 1;
+        self.victims.note(db, name);
+        self.touch_key(db, name, Fate::Evicted);
     }
 
     /// Returns `false` if a region link or a sink still needs the key.
@@ -116,10 +183,7 @@ impl Shard {
             self.before_write(db, &key, None);
         }
         let (place, handle) = self.locate(db, &key).expect("the caller has found the key");
-        self.counts.evicted += 1;
-        self.cold_mut().damage_evictions += 1;
-        self.victims.note(db, name);
-        self.touch_key(db, name, Fate::Evicted);
+        self.count_damage_eviction(db, name);
         self.remove_at(db, partition, place, handle);
         true
     }

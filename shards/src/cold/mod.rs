@@ -8,6 +8,7 @@
 mod damage;
 mod hand;
 mod linked;
+mod lost;
 pub(crate) mod stub;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,9 @@ pub(crate) struct Cold {
     /// The same log, while keys with an unreadable value may be [evicted](damage).
     damage_log: Option<Arc<dyn DamageLog>>,
     damage_evictions: u64,
+    /// The WAL is being replayed, so no eviction can be logged yet.
+    is_recovering: bool,
+    lost: lost::LostKeys,
     options: SpillOptions,
     plan: SpillPlan,
     /// The whole records of the stubs that were resolved lately. Their access bits may be outdated.
@@ -90,6 +94,8 @@ impl Shard {
             log,
             damage_log: None,
             damage_evictions: 0,
+            is_recovering: false,
+            lost: lost::LostKeys::new(),
             options,
             plan,
             copies,
@@ -202,6 +208,13 @@ impl Shard {
     #[inline]
     pub(crate) fn prefetch_stub(&self, record: Record<'_>, reader: Reader) -> bool {
         Stub::of(record).is_none_or(|Stub { id, .. }| self.cold().copies.get(id).is_some() || self.cold().log.prefetch(id, reader))
+    }
+
+    /// Like [`Shard::limit_cold_copies`], unless reading this stub adds no copy. It would then be read twice.
+    pub(crate) fn limit_cold_copies_before(&mut self, stub: Handle) {
+        if Stub::of(self.raw_record(stub)).is_some_and(|stub| self.cold().copies.get(stub.id).is_none()) {
+            self.limit_cold_copies();
+        }
     }
 
     /// The record that a stub stands for. The shard keeps a copy of it for a while.

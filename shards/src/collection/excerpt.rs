@@ -120,6 +120,13 @@ impl Shard {
         Some(Excerpt { content, expires_at: found.deadline, memory_bytes: self.memory_of(db, key, now) })
     }
 
+    /// Call before [`Shard::excerpt`]. Evicts the key if the command needs its value and that is unreadable. Returns whether it did.
+    #[doc(hidden)]
+    pub fn evict_unreadable_input(&mut self, command: &Command, args: Args<'_>, db: Db, key: &[u8], now: u64) -> bool {
+        // The first key that exists is read later, by its owner.
+        self.spills() && (command.spread == Spread::First || reads_value(command, args, key)) && self.evict_unreadable_key(db, key, now)
+    }
+
     /// The first and last element of a list.
     fn list_ends(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Content> {
         let view = self.peek_view(db, key, Kind::List, now).ok()??;

@@ -74,6 +74,9 @@ impl Shard {
             let mut keys = Vec::new();
             self.scan(db, Cursor::default(), usize::MAX, now, &mut |found| keys.push(found.key.to_vec()));
             for key in keys {
+                if self.evict_unreadable_key(db, &key, now) {
+                    continue;
+                }
                 let key = self.key(&key);
                 payload.clear();
                 self.encode_value(db, &key, now, &mut payload);

@@ -35,6 +35,9 @@ pub fn names_by_pattern(args: Args<'_>) -> bool {
 /// The keys that the request's patterns expand to, sorted and deduplicated. `shard` must hold the source key.
 pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<Vec<u8>> {
     let source = shard.key(args.get(1));
+    if shard.locate_readable(db, &source, now).is_none() {
+        return Vec::new();
+    }
     let kind = shard.peek(db, &source, now).map(|found| found.kind).filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
     let Some(kind) = kind else { return Vec::new() };
     let mut elements = ElementBuffer::default();

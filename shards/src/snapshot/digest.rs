@@ -66,8 +66,10 @@ impl Digest {
 
     fn add_record(&mut self, shard: &Shard, db: Db, handle: Handle, cutoff_ms: u64) {
         let record = Found::of_raw(shard.raw_record(handle));
-        if !record.is_over(cutoff_ms) {
-            let value = shard.digest_of_value(db, &shard.key(record.key), cutoff_ms).wrapping_add(record.kind as u64);
+        if !record.is_over(cutoff_ms)
+            && let Some(value) = shard.digest_of_raw(db, shard.raw_record(handle), b"", cutoff_ms)
+        {
+            let value = value.wrapping_add(record.kind as u64);
             self.add(db, record.key, &value.to_le_bytes());
             self.keys += 1;
         }

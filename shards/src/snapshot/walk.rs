@@ -406,8 +406,12 @@ impl Shard {
 
     fn emit_whole(&self, walk: &mut Walk, db: Db, handle: Handle) {
         let record = self.raw_record(handle);
-        if !record.is_over(walk.clock_ms) && !self.emit_location(walk, db, record) {
-            walk.emit(db, Record::trusted(&self.whole(record)), self.access.latest_clock());
+        if record.is_over(walk.clock_ms) || self.emit_location(walk, db, record) {
+            return;
+        }
+        let whole = if record.is_stub() { self.resolve_or_omit(db, record) } else { Some(self.whole(record)) };
+        if let Some(whole) = whole {
+            walk.emit(db, Record::trusted(&whole), self.access.latest_clock());
         }
     }
 

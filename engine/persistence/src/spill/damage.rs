@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub enum DamageResponse {
     /// Evict its key if the policy allows that, and otherwise stop.
     Evict,
-    /// Decide later, because the WAL is not open yet. No read may be waiting.
+    /// Decide later, because the WAL is being replayed. No read may be waiting.
     Postpone,
     /// Stop. A replica that dropped the key would differ from its primary.
     Stop,
@@ -25,6 +25,8 @@ pub enum DamageResponse {
 #[derive(Default)]
 pub(super) struct DamageHandler {
     search: Option<Search>,
+    /// The response that the shard was last prepared for.
+    response: Option<DamageResponse>,
 }
 
 struct Search {
@@ -60,9 +62,9 @@ impl DamageHandler {
         now_ms: u64,
     ) -> Result<(), String> {
         let Some(shard) = shard else { return Ok(()) };
-        let may_evict = response == DamageResponse::Evict;
-        if shard.evicts_damaged() != may_evict {
-            shard.set_damage_log(may_evict.then(|| log.clone() as Arc<dyn DamageLog>));
+        if self.response.replace(response) != Some(response) {
+            let damage_log = (response != DamageResponse::Stop).then(|| log.clone() as Arc<dyn DamageLog>);
+            shard.set_damage_log(damage_log, response == DamageResponse::Postpone);
         }
         let Some(search) = &mut self.search else { return Ok(()) };
         let is_over = match response {
@@ -104,6 +106,10 @@ impl State {
 
 impl DamageLog for SpillLog {
     fn try_read(&self, id: SpillId) -> Option<Vec<u8>> {
+        // A scan may have omitted the key already, so a retry must not succeed.
+        if self.is_damaged(id) {
+            return None;
+        }
         self.read_blocking(id).map_err(|why| self.lock_for_work().note_damage(id, why)).ok()
     }
 

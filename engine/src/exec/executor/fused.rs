@@ -117,8 +117,11 @@ impl Executor {
         loop {
             let from = out.len();
             // `GET` finds out by itself, which saves a lookup.
-            if MAY_WRITE && S::MAY_DEFER && self.awaits_disk(job.command, job.args, job.db) {
-                return self.defer(job.command, count, from, (started_ns, clock));
+            if MAY_WRITE && self.shard.spills() {
+                if S::MAY_DEFER && self.awaits_disk(job.command, job.args, job.db) {
+                    return self.defer(job.command, count, from, (started_ns, clock));
+                }
+                self.evict_unreadable_keys(&job);
             }
             if writes && let Err(error) = self.admit(Demand::Command(&job, command), job.now) {
                 self.streak.untimed = count;

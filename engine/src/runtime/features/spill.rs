@@ -13,6 +13,9 @@ use persistence::spill::DamageResponse;
 use persistence::spill::policy::{Context, Spiller};
 use persistence::wal::Wal;
 
+const LOST_PROTECTED_KEYS: &str = "cannot read cold data: the WAL changes a damaged value that this server may not evict; check the disk, \
+    and run `corewheel check` on the data directory before a restart";
+
 /// The parts of a core that its spiller works with.
 pub(crate) struct SpillHost<'a, K: Kernel> {
     pub(crate) kernel: &'a mut K,
@@ -56,6 +59,10 @@ impl<K: Kernel> Core<K> {
     #[inline(never)]
     pub(crate) fn handle_cold_damage(&mut self) -> Result<(), FatalError> {
         let response = self.damage_response();
+        // The WAL exists once replay is over and the policies of the namespaces are in force.
+        if self.wal.exists() && self.has_lost_protected_keys() {
+            return Err(FatalError::spill(LOST_PROTECTED_KEYS.to_owned()));
+        }
         let Some(spiller) = &mut self.spiller else { return Ok(()) };
         let has_shard = self.transfer.is_available();
         spiller.handle_damage(has_shard.then_some(&mut self.executor.shard), response, self.now).map_err(FatalError::spill)?;
@@ -66,12 +73,19 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
+    /// Whether WAL replay has lost keys that must not be evicted. Such a core never starts to serve.
+    pub(crate) fn has_lost_protected_keys(&self) -> bool {
+        let shard = &self.executor.shard;
+        shard.has_lost_keys() && (self.damage_response() == DamageResponse::Stop || !shard.may_evict_lost_keys())
+    }
+
     /// Unlike other evictions, these continue while writes are paused, because a final snapshot may be waiting for the value.
     fn damage_response(&self) -> DamageResponse {
         if self.member.is_replica(&self.executor.settings) || !self.member.is_leading() || self.wal.is_closing() {
             DamageResponse::Stop
         } else if self.is_loading() {
-            DamageResponse::Postpone
+            // A member replays a log that the others have applied in full.
+            if self.member.is_member() { DamageResponse::Stop } else { DamageResponse::Postpone }
         } else {
             DamageResponse::Evict
         }

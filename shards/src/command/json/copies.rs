@@ -41,7 +41,7 @@ fn count_matches(shard: &Shard, db: Db, key: &[u8], path: &[u8], kind: Option<Ki
     if super::set::is_root(path) {
         return 0;
     }
-    let Some((_, handle)) = shard.locate_live(db, &shard.key(key), now) else { return 0 };
+    let Some(handle) = shard.locate_readable(db, &shard.key(key), now) else { return 0 };
     let Ok(root) = shard.json_at(handle) else { return 0 };
     if find_simple(path, root).is_some() {
         return 0;

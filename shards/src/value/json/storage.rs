@@ -102,7 +102,7 @@ impl Shard {
     /// Looks up a document without counting an access. `None` if the key is missing or has another type.
     pub fn json_view(&self, db: Db, key: &[u8], now: u64) -> Option<JsonView<'_>> {
         let key = self.key(key);
-        let (_, handle) = self.locate_live(db, &key, now)?;
+        let handle = self.locate_readable(db, &key, now)?;
         let expires_at = self.record(handle).deadline().map(|at| at.0);
         Some(JsonView { root: self.json_at(handle).ok()?, partition: key.partition(), expires_at })
     }

@@ -243,6 +243,31 @@ fn a_flipped_bit_costs_a_cache_one_key() {
     }
 }
 
+/// A script's undeclared keys are not prefetched. On two cores, it is also rolled back and runs cross-shard commands.
+#[test]
+fn a_script_writes_to_damaged_values_as_to_missing_keys() {
+    for (seed, command) in [(1, "'APPEND', key, '!'"), (2, "'APPEND', key, '!'"), (3, "'BITOP', 'OR', 'copy', key")] {
+        let mut run = Run::new(seed, "batch");
+        run.work(120);
+        run.world.ask(&mut run.clients[0], "CONFIG SET maxmemory-policy allkeys-lru maxmemory 1gb");
+        run.world.pass(Duration::from_millis(200));
+        for (path, bytes) in run.spill_files() {
+            run.world.net.disk(0).flip_bit(&path, run.rng.below(bytes), 3).expect("the file exists");
+        }
+        let keys: Vec<String> = run.values.keys().map(u64::to_string).collect();
+        let script = format!("for _, key in ipairs({{{}}}) do redis.call({command}) end return 1", keys.join(","));
+        run.clients[0].send_words(&[b"EVAL", script.as_bytes(), b"0"]);
+        assert_eq!(run.world.reply(&mut run.clients[0]).integer(), 1);
+        run.world.pass(Duration::from_millis(200));
+        assert!(run.count("spill_damaged_keys") > 0, "seed {seed}");
+
+        let read = format!("MGET {}", keys.join(" "));
+        let values = run.world.ask(&mut run.clients[0], &read);
+        run.world.power_cycle(run.world.cores.len() as u16);
+        assert!(run.world.ask(&mut run.world.client(), &read) == values, "replay differs; seed {seed}");
+    }
+}
+
 #[test]
 fn a_misdirected_write_gives_no_wrong_value() {
     for seed in seeds() {
