@@ -3,10 +3,12 @@
 import itertools
 import os
 import re
+import socket
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -76,6 +78,21 @@ def case_pipelined_values_are_not_copied(binary: str) -> None:
         assert stat(client, "evicted_keys") == 0
 
 
+def case_unread_replies_stay_within_the_bound(binary: str) -> None:
+    """The replies are 800 MB in all. The limit and two allowances are 160 MiB; the rest is for replies in transit and freed pages."""
+    with server(binary, "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru") as target, ExitStack() as stack:
+        client = stack.enter_context(target.client())
+        run(client, [["SET", "k", b"v" * 1_000_000]])
+        before = target.rss_bytes()
+        for _ in range(100):
+            reader = stack.enter_context(socket.create_connection(("127.0.0.1", target.port)))
+            reader.sendall(b"MGET k k k k k k k k\r\n")
+            assert reader.recv(1) == b"*"
+        peak = re.search(r"^VmHWM:\s+(\d+) kB", Path(f"/proc/{target.pid}/status").read_text("utf-8"), re.M)
+        assert peak and int(peak[1]) << 10 < before + 320 * MIB, (peak, before)
+        assert stat(client, "evicted_keys") == 0
+
+
 def fragment(client: resp.Client) -> None:
     """Writes about 20 MB of each layout and deletes 19 keys in 20."""
     members = [word for i in range(10) for word in (i, b"%d" % i * 1000)]
@@ -128,6 +145,7 @@ if __name__ == "__main__":
     CASES = [
         case_idle_core_evicts_and_logs_it,
         case_pipelined_values_are_not_copied,
+        case_unread_replies_stay_within_the_bound,
         case_defragments_by_default,
         case_large_values_request_no_huge_pages,
         case_purge_during_shard_transfers,

@@ -4,7 +4,7 @@ use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::{CommitQueue, CommitWaiter};
 use crate::exec::executor::fused::{Streak, append_value};
 use crate::exec::executor::{Executor, first_key};
-use crate::exec::reply_burst::{BURST_TOO_LARGE, ReplyBurst};
+use crate::exec::reply_burst::{BURST_TOO_LARGE, BurstTotal, ReplyBurst};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::net::connection::Stalls;
@@ -38,6 +38,7 @@ pub(crate) struct ForwardingBuffers {
     /// The keys to prefetch.
     hashed_keys: Vec<HashedKey>,
     pub(super) burst: ReplyBurst,
+    pub(crate) burst_total: BurstTotal,
 }
 
 /// A position in the forwarded requests of one batch.
@@ -154,7 +155,7 @@ impl<K: Kernel> Core<K> {
             return self.complete_reply(handle, b"\r\n");
         }
         // Only `GET` shares its value, so failing here changes nothing.
-        if self.is_burst_exhausted(self.id, handle.conn) {
+        if self.is_burst_exhausted(self.id, handle.conn) || self.forwarding.burst_total.refuses(value.len(), self.iteration_start_ns) {
             self.executor.metrics.count_error(BURST_TOO_LARGE);
             return self.complete_reply(handle, BURST_TOO_LARGE);
         }
@@ -253,7 +254,7 @@ impl<K: Kernel> Core<K> {
         following: &[MeshMessage],
         started_ns: u64,
     ) -> (usize, Option<u64>) {
-        let Core { kernel, executor, mesh, commit_queue, forwarding, tracking, id, now, .. } = self;
+        let Core { kernel, executor, mesh, commit_queue, forwarding, tracking, id, now, iteration_start_ns, .. } = self;
         let remote = Some(from).filter(|from| from != id);
         let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut forwarding.local_answers };
         let (out, answers) = outbox.answers_mut();
@@ -276,6 +277,7 @@ impl<K: Kernel> Core<K> {
         }
         let (handle, left, until) = (cursor.request.ticket, cursor.following.len(), executor.depends);
         let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
+        forwarding.burst_total.limit(request.command, out, end.from, *iteration_start_ns, &mut executor.metrics);
         // Nothing else may have to precede or follow a direct reply.
         let is_plain = || until == Lsn(0) && end.value.is_none() && sample.is_none() && !has_hooks && !tracking.has_pending_broadcasts();
         if let Some(offer) = offer.filter(|offer| offer.handle == handle && is_plain()) {
@@ -354,13 +356,14 @@ impl<K: Kernel> Core<K> {
             return None;
         }
         let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
-        let Core { kernel, executor, mesh, txn, id, .. } = self;
+        let Core { kernel, executor, mesh, txn, id, forwarding, iteration_start_ns, .. } = self;
         (executor.noticed, executor.notices_next) = (None, is_traced);
         let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
         let mut reply_bytes = 0;
         let mut run = |out: &mut Vec<u8>| {
             let start = out.len();
             ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
+            forwarding.burst_total.limit(command, out, start, *iteration_start_ns, &mut executor.metrics);
             reply_bytes = out.len() - start;
         };
         let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());

@@ -3,14 +3,19 @@
 //! A local request waits until its client has read the earlier replies. A forwarded one cannot: it has its position in the request order,
 //! and other clients' requests would wait behind it. Its sender limits only the number of requests in flight, as it cannot know the size of
 //! their replies. So once a burst has used up its budget, its further reads fail.
+//! Once the bursts of all clients have used up two budgets, so does any read with a large reply.
 
 use crate::memory::transient::ALLOWANCE_BYTES_MIN;
 use crate::runtime::core::Core;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use telemetry::metrics::Metrics;
 
 /// Smaller replies are not counted. A connection's reply window bounds their total.
 const COUNTED_BYTES_MIN: usize = 16 * 1024;
+/// The budgets of all bursts of one iteration. One client alone cannot use them up.
+const BURSTS_MAX: usize = 2;
 
 /// The reply to a read that would add to an exhausted burst.
 pub(crate) const BURST_TOO_LARGE: &[u8] = b"-OOM the replies to this pipeline exceed the memory for client buffers; use a shorter one\r\n";
@@ -22,6 +27,32 @@ pub(crate) struct ReplyBurst {
     source: Option<(CoreId, ConnId, u64)>,
     bytes: usize,
     is_exhausted: bool,
+}
+
+/// All bursts of the latest iteration.
+#[derive(Default)]
+pub(crate) struct BurstTotal {
+    iteration_ns: u64,
+    bytes: usize,
+    is_exhausted: bool,
+}
+
+impl BurstTotal {
+    /// Whether a read must fail with [`BURST_TOO_LARGE`] in place of its reply of this size.
+    #[inline]
+    pub(crate) fn refuses(&self, bytes: usize, iteration_ns: u64) -> bool {
+        bytes >= COUNTED_BYTES_MIN && self.is_exhausted && self.iteration_ns == iteration_ns
+    }
+
+    /// Replaces the reply `out[from..]` with the error, if it is that of such a read.
+    #[inline]
+    pub(crate) fn limit(&self, command: u16, out: &mut Vec<u8>, from: usize, iteration_ns: u64, metrics: &mut Metrics) {
+        if self.refuses(out.len() - from, iteration_ns) && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::READONLY) {
+            out.truncate(from);
+            out.extend_from_slice(BURST_TOO_LARGE);
+            metrics.count_failure(command, BURST_TOO_LARGE);
+        }
+    }
 }
 
 impl<K: Kernel> Core<K> {
@@ -41,9 +72,17 @@ impl<K: Kernel> Core<K> {
             *burst = ReplyBurst { source, ..ReplyBurst::default() };
         }
         burst.bytes += bytes;
-        // The first test spares ordinary bursts a visit to every core's account.
-        burst.is_exhausted = burst.bytes > ALLOWANCE_BYTES_MIN
-            && burst.bytes > self.shared.memory_accounts.burst_bytes_max(self.executor.settings.memory_bytes_max);
+        let total = &mut self.forwarding.burst_total;
+        if total.iteration_ns != self.iteration_start_ns {
+            *total = BurstTotal { iteration_ns: self.iteration_start_ns, ..BurstTotal::default() };
+        }
+        total.bytes += bytes;
+        // This spares ordinary bursts a visit to every core's account.
+        if total.bytes > ALLOWANCE_BYTES_MIN {
+            let bytes_max = self.shared.memory_accounts.burst_bytes_max(self.executor.settings.memory_bytes_max);
+            burst.is_exhausted = burst.bytes > bytes_max;
+            total.is_exhausted = total.bytes / BURSTS_MAX > bytes_max;
+        }
     }
 
     /// Whether this connection's reads must fail with [`BURST_TOO_LARGE`].

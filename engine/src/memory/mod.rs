@@ -72,18 +72,21 @@ pub(crate) struct MemoryBudget {
     pub(crate) overhead_bytes: usize,
     /// The part of it that counts toward `maxmemory`. The rest is [transient].
     pub(crate) fixed_bytes: usize,
+    /// The part of it that spilling makes room for: the fixed part, and data on its way to or from the disk.
+    pub(crate) storage_bytes: usize,
     /// The least that the I/O backend has used. The rest depends on the traffic.
     kernel_bytes_min: Option<usize>,
     pub(crate) defrag: Defragmenter,
 }
 
 impl MemoryBudget {
-    /// Takes a new measurement. `retained_bytes` is the overhead that follows from the data and the settings, and not from the traffic.
-    pub(crate) fn update(&mut self, usage: &MemoryUsage, retained_bytes: usize) {
+    /// Takes a new measurement. The spill log's table and the retained backlog follow from the data and the settings, not the traffic.
+    pub(crate) fn update(&mut self, usage: &MemoryUsage, spill_table_bytes: usize, backlog_bytes: usize) {
         let kernel_bytes = self.kernel_bytes_min.unwrap_or(usize::MAX).min(usage.kernel as usize);
         self.kernel_bytes_min = Some(kernel_bytes);
         self.overhead_bytes = usage.without_replicas() as usize;
-        self.fixed_bytes = kernel_bytes + retained_bytes;
+        self.fixed_bytes = kernel_bytes + backlog_bytes + spill_table_bytes;
+        self.storage_bytes = kernel_bytes + backlog_bytes + usage.log as usize;
     }
 
     /// This core's current usage.

@@ -21,6 +21,8 @@ struct Account {
     shard_bytes: AtomicUsize,
     fixed_bytes: AtomicUsize,
     client_bytes: AtomicUsize,
+    /// Updated whenever one of them grows.
+    large_buffer_bytes: AtomicUsize,
 }
 
 impl MemoryAccounts {
@@ -63,8 +65,18 @@ impl MemoryAccounts {
         }
         let limit_bytes = limit_bytes as usize;
         let free_bytes = limit_bytes.saturating_sub(self.charged_bytes());
-        let allowance_bytes = (limit_bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_BYTES_MIN);
-        free_bytes.saturating_add(allowance_bytes)
+        free_bytes.saturating_add(allowance_bytes(limit_bytes))
+    }
+
+    /// What even active clients may not exceed. The second allowance lets replies be sent while uploads fill the budget.
+    pub(crate) fn client_ceiling_bytes(&self, limit_bytes: u64) -> usize {
+        self.client_budget_bytes(limit_bytes).saturating_add(allowance_bytes(limit_bytes as usize))
+    }
+
+    /// Publishes the memory of a core's large client buffers, and returns that of all cores.
+    pub(crate) fn exchange_large_buffers(&self, core: CoreId, bytes: usize) -> usize {
+        self.0[usize::from(core.0)].large_buffer_bytes.store(bytes, Relaxed);
+        self.sum(|account| &account.large_buffer_bytes)
     }
 
     /// By how much the clients exceed their budget.
@@ -80,6 +92,10 @@ impl MemoryAccounts {
     fn sum(&self, field: impl Fn(&Account) -> &AtomicUsize) -> usize {
         self.0.iter().map(|account| field(account).load(Relaxed)).sum()
     }
+}
+
+fn allowance_bytes(limit_bytes: usize) -> usize {
+    (limit_bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_BYTES_MIN)
 }
 
 #[cfg(test)]

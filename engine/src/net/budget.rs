@@ -1,6 +1,6 @@
 //! Enforces the [default budget](crate::memory::transient) of client buffers, which applies unless `maxmemory-clients` is set.
 //!
-//! Only stalled clients are closed. One that is still sending a request or reading a reply frees its buffer by itself.
+//! Only stalled clients are closed. Active ones are bounded [where their buffers grow](super::large_buffers).
 
 use crate::net::connection::{Connection, Modes};
 use crate::net::sessions::Sessions;

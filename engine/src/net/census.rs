@@ -118,7 +118,9 @@ fn update<T: Ord>(set: &mut BTreeSet<T>, entry: T, sign: isize) {
 impl Connection {
     /// Whether the idle timeout applies.
     pub(super) fn may_time_out(&self) -> bool {
-        !(self.modes.has(Modes::LISTENS) || self.modes.has(Modes::SOURCE) || self.is_gateway() || self.sending) && self.pending.is_empty()
+        !(self.modes.has(Modes::LISTENS) || self.modes.has(Modes::SOURCE) || self.is_gateway() || self.sending)
+            && self.pending.is_empty()
+            && !self.stalls.has(Stalls::MEMORY)
     }
 
     /// Whether each periodic tick must check how its output drains.

@@ -3,6 +3,7 @@
 use crate::exec::context::WorkerContext;
 use crate::net::census::{Census, Totals};
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
+use crate::net::large_buffers::LargeBuffers;
 use base::slot_map::CoreId;
 use config::settings::ClientClass;
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -46,6 +47,7 @@ pub(crate) struct Clients {
     /// The active connections, and some that were closed since the last periodic tick. The census has all others.
     active: Vec<ConnId>,
     pub(super) census: Census,
+    pub(super) large_buffers: LargeBuffers,
     /// The databases that a connection's [`Connection::dropped_db`] may name.
     pub(super) dropped_dbs: BTreeSet<Db>,
     /// The connections that all scans so far could have visited.

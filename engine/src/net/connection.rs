@@ -271,6 +271,8 @@ impl Stalls {
     pub const RATE: Stalls = Stalls(1 << 5);
     /// The next request needs the client's earlier requests to have taken effect.
     pub const ORDER: Stalls = Stalls(1 << 6);
+    /// Client buffers exceed their budget, and another large request is being received.
+    pub(crate) const MEMORY: Stalls = Stalls(1 << 7);
 
     /// Whether any reason is set.
     pub fn any(self) -> bool {

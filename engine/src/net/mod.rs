@@ -11,6 +11,7 @@ pub mod connection;
 pub(crate) mod eviction;
 mod gateway_client;
 pub mod hot_restart;
+mod large_buffers;
 pub(crate) mod listeners;
 pub(crate) mod login;
 mod quota;

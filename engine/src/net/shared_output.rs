@@ -120,6 +120,14 @@ impl Connection {
         self.shared_output.as_ref().map_or(0, |shared| shared.unsent_bytes)
     }
 
+    /// The part of [`Connection::memory_bytes`] that refers to stored values. O(n) in their number.
+    pub(super) fn borrowed_bytes(&self) -> usize {
+        let early_bytes: usize = self.early_values.iter().flat_map(|values| values.values()).map(|(_, value)| value.len()).sum();
+        let pieces = self.shared_output.iter().flat_map(|shared| &shared.pieces);
+        let owned_bytes: usize = pieces.filter(|piece| matches!(piece, Piece::Owned(_))).map(|piece| piece.bytes().len()).sum();
+        early_bytes + self.shared_output_bytes().saturating_sub(owned_bytes)
+    }
+
     /// Sends the shared output and what follows it. Also returns the number of bytes that the caller should count as sent.
     #[cold]
     pub(super) fn flush_shared(&mut self, kernel: &mut impl Kernel) -> (Flushed, usize) {

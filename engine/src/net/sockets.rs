@@ -6,6 +6,7 @@
 use crate::exec::blocking::UnblockReason;
 use crate::exec::pipeline::Batch;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
+use crate::net::large_buffers::LARGE_BYTES_MIN;
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::shared_output::Flushed;
 use crate::net::tls::Opened;
@@ -208,6 +209,9 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.closed_input_over_limit += 1;
             return self.close(id);
         }
+        if self.clients.get(id).is_some_and(|conn| conn.input.len() > LARGE_BYTES_MIN && conn.partial.is_some()) {
+            self.sessions().admit_input(id);
+        }
         self.account_client(id);
     }
 
@@ -243,6 +247,7 @@ impl<K: Kernel> Core<K> {
             bytes.clear();
             conn.output = bytes;
         }
+        self.sessions().release_buffers(id);
         self.clients.mark_dirty(id);
     }
 
@@ -252,7 +257,13 @@ impl<K: Kernel> Core<K> {
         // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
         let ready = self.clients.take_ready();
         for id in &ready {
-            let Some(conn) = self.clients.get_mut(*id).filter(|conn| conn.awaits_large_argument() && conn.tls.is_none()) else { continue };
+            let Some(conn) = self
+                .clients
+                .get_mut(*id)
+                .filter(|conn| conn.awaits_large_argument() && conn.tls.is_none() && !conn.stalls.has(Stalls::MEMORY))
+            else {
+                continue;
+            };
             let received = conn.input.fill(conn.input_bytes_wanted, DIRECT_BYTES_MAX, |into, max| self.kernel.receive_into(*id, into, max));
             conn.totals.bytes_in += received as u64;
             self.executor.metrics.bytes_in += received as u64;
@@ -289,6 +300,9 @@ impl<K: Kernel> Core<K> {
 
     #[inline]
     pub(crate) fn retry_stalled(&mut self) {
+        if self.clients.large_buffers.has_waiting() {
+            self.sessions().resume_next_upload();
+        }
         if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk() {
             self.clients.resume_backpressured();
         }
@@ -324,10 +338,17 @@ impl<K: Kernel> Core<K> {
     }
 
     fn send_output(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        let Some(conn) = self.clients.get_mut(id) else {
+        let Some(mut conn) = self.clients.get_mut(id) else {
             more.clear();
             return;
         };
+        if conn.sending || conn.pending_bytes > LARGE_BYTES_MIN || conn.modes.has(Modes::MULTI) {
+            if !self.sessions().admit_output(id, more.len()) {
+                more.clear();
+                return self.close(id);
+            }
+            conn = self.clients.get_mut(id).expect("it is still open");
+        }
         if conn.is_corked(more.len()) {
             return conn.output.append(more);
         }
@@ -413,7 +434,7 @@ impl<K: Kernel> Core<K> {
             conn.stalls.set(Stalls::OUTPUT, true);
             self.executor.metrics.pauses += 1;
         }
-        self.kernel.send_rest(id, rest, from);
+        if self.sessions().admit_output(id, 0) { self.kernel.send_rest(id, rest, from) } else { self.close(id) }
     }
 
     /// Closes a connection that either side has ended, once all replies are sent.
@@ -455,6 +476,7 @@ impl<K: Kernel> Core<K> {
         }
         self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);
+        self.sessions().release_buffers(id);
         // Deregister before the descriptor can be reused.
         self.with_waits(|waits| waits.forget(id, true));
         self.kernel.close(id);

@@ -445,6 +445,9 @@ impl<K: Kernel> Core<K> {
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
         self.sessions().over_quota().into_iter().for_each(|id| self.close(id));
         self.sessions().over_budget().into_iter().for_each(|id| self.close(id));
+        if let Some(id) = self.sessions().review_large_buffers() {
+            self.close(id);
+        }
         self.blocked.note_time();
         self.wal_tick();
         if let Some(spiller) = &mut self.spiller {

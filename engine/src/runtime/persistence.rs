@@ -126,6 +126,7 @@ impl<K: Kernel> Core<K> {
 
     /// Applies the durability settings.
     pub(crate) fn apply_durability(&mut self, settings: &Settings) {
+        self.executor.journal.set_budget(settings.memory_bytes_max, self.placement.core_count());
         let gaps = self.wal.configure(&mut self.executor.journal, settings);
         if let Some(snapshotter) = &mut self.snapshotter {
             gaps.into_iter().for_each(|db| snapshotter.open_gap(&mut persistence_context!(self), db));

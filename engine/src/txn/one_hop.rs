@@ -272,7 +272,8 @@ impl<K: Kernel> Core<K> {
             return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, error));
         }
         // Every participant must add its part to a group of pushes.
-        if self.is_burst_exhausted(conn_core, handle.conn) && txn.writers.is_empty() && txn.pushes.is_none() {
+        let may_fail = txn.writers.is_empty() && txn.pushes.is_none();
+        if may_fail && self.is_burst_exhausted(conn_core, handle.conn) {
             drop(txn);
             return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, BURST_TOO_LARGE));
         }
@@ -302,9 +303,12 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_in(group.clone(), None);
         }
         drop(txn);
+        let is_refused = may_fail && self.forwarding.burst_total.refuses(output.len(), self.iteration_start_ns);
         self.count_reply(conn_core, handle.conn, output.len());
         self.run_key_hooks_after(conn_core, handle);
-        if until > Lsn(0) {
+        if is_refused {
+            self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, BURST_TOO_LARGE));
+        } else if until > Lsn(0) {
             self.after_commit(until, CommitWaiter::Part(conn_core, slot, output.clone()));
         } else {
             self.send_part_reply(conn_core, slot, &output);

@@ -99,7 +99,7 @@ pub struct Context<'a, K> {
     /// `None` while it is transferred.
     pub shard: Option<&'a mut Shard>,
     pub limit_bytes: usize,
-    /// This core's memory outside the shard.
+    /// This core's memory outside the shard, without the buffers of clients and of the mesh.
     pub overhead_bytes: usize,
     /// The part of it that the WAL has yet to write.
     pub wal_backlog_bytes: usize,

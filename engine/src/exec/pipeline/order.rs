@@ -47,7 +47,7 @@ impl Connection {
 }
 
 impl ParsedRequest {
-    fn only_reads(&self) -> bool {
+    pub(super) fn only_reads(&self) -> bool {
         COMMANDS_BY_NUMBER[usize::from(self.command)].flags.has(Flags::READONLY)
     }
 }

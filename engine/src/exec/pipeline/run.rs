@@ -2,7 +2,7 @@
 
 use super::single_shard::Pause;
 use super::{ParsedRequest, Requests, Route, Run, Source};
-use crate::net::connection::{Modes, OUTPUT_BURST_BYTES};
+use crate::net::connection::{Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
 use crate::txn::multi::session::script_owner;
@@ -118,12 +118,16 @@ impl Requests {
             Pause::Engine | Pause::Split => {
                 let request = self.request(core, run, *next);
                 let ParsedRequest { route, hash, slot, .. } = self.requests[*next];
+                let logged_before = core.executor.journal.last();
                 if let Some(reason) = core.dispatch(id, route, request, (hash, slot), output) {
                     core.clients.stall(id, reason);
                     return false;
                 }
                 *next += 1;
                 self.pipeline_scripts(core, run, next, output);
+                if core.executor.journal.is_full() && core.executor.journal.last() > logged_before {
+                    core.clients.stall(id, Stalls::LANE);
+                }
                 if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
                     // Messages that the command sent to its own client go between this reply and the next.
                     conn.output.append(output);

@@ -212,8 +212,8 @@ impl Requests {
                     cursor.forward(&run.source, *id, mesh);
                 } else if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
                     until = cursor.hold_reply(executor, output, from);
-                    disk_is_behind = executor.journal.is_full();
                 }
+                disk_is_behind = executor.journal.is_full() && !request.only_reads();
                 if executor.noticed.is_some()
                     && let Some(sample) = executor.noticed.take()
                 {

@@ -51,7 +51,7 @@ impl<K: Kernel> Core<K> {
         let spill_table_bytes = self.spiller.as_ref().map_or(0, |spiller| spiller.log().table_bytes());
         // Beyond its configured size, the backlog holds writes that are on their way to it.
         let backlog_bytes = self.replication.backlog_bytes().min(self.executor.settings.backlog_bytes);
-        self.memory.update(&usage, spill_table_bytes + backlog_bytes);
+        self.memory.update(&usage, spill_table_bytes, backlog_bytes);
         self.shared.memory_accounts.publish_clients(self.id, usage.connections as usize);
         self.apply_memory_settings();
     }

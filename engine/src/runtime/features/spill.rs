@@ -39,7 +39,7 @@ impl<K: Kernel> SpillHost<'_, K> {
         let limit_bytes = Some(executor.settings.memory_bytes_max as usize).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX / 2);
         let (shard, has_waiters) = (transfer.is_available().then_some(&mut executor.shard), !executor.holds.is_empty());
         let wal_backlog_bytes = wal.backlog_bytes(&executor.journal);
-        let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.overhead_bytes, wal_backlog_bytes, has_waiters, now };
+        let cx = Context { kernel, shard, limit_bytes, overhead_bytes: memory.storage_bytes, wal_backlog_bytes, has_waiters, now };
         let actions = spiller.poll(cx);
         if actions.retries_waiters {
             executor.holds.request_retry();

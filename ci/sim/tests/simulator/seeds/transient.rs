@@ -1,6 +1,6 @@
 //! Reads, slow clients and abandoned work against a half-full cache. No key may be lost, and buffers must return to their budget.
 
-use netio::sim::{Rng, SimOptions};
+use netio::sim::{DiskOptions, Rng, SimOptions};
 use shards::wire::put_request;
 use simulation::cold::set_disk_limit;
 use simulation::{Client, Recipe, Value, World};
@@ -136,6 +136,14 @@ impl Run {
         }
     }
 
+    /// The documented bound, which holds at any time. `single_bytes` is the largest request or burst of replies.
+    fn assert_memory_is_bounded(&mut self, single_bytes: u64) {
+        let core_bytes = self.world.cores.len() as u64 * (CORE_BYTES_MAX + single_bytes);
+        let bytes_max = self.limit_bytes + 2 * ALLOWANCE_BYTES + core_bytes + self.count("connected_clients") * MIB;
+        let used_bytes = self.count("used_memory");
+        assert!(used_bytes <= bytes_max, "{used_bytes} bytes are used, of at most {bytes_max}; seed {}", self.world.seed);
+    }
+
     fn assert_nothing_is_lost(&mut self) {
         assert_eq!(self.count("evicted_keys"), 0, "seed {}", self.world.seed);
         assert_eq!(self.world.ask(&mut self.admin, "DBSIZE").integer(), self.keys as i64 + 1, "seed {}", self.world.seed);
@@ -220,4 +228,82 @@ fn forwarded_reads_fail_beyond_the_budget_and_shared_values_do_not() {
     // The 64th reply exceeds 64 MiB. The client's own core waits for it to read instead.
     assert_eq!(refused, [("GET", 0), ("GET", 0), ("MGET", 0), ("MGET", REQUESTS - 64)]);
     run.assert_nothing_is_lost();
+}
+
+/// No client is idle for long enough to count as stalled.
+#[test]
+fn the_replies_of_active_clients_stay_within_the_bound() {
+    for (seed, (cores, has_disk)) in super::seeds().zip([(1, false), (2, true), (16, false)]) {
+        let mut run = Run::new(seed, cores, has_disk);
+        let spilled_before = has_disk.then(|| run.count("spill_live_bytes"));
+        let request = format!("MGET{}\r\n", " 2".repeat(20));
+        for _ in 0..90 {
+            run.abandon(run.world.client(), request.as_bytes());
+        }
+        run.world.pass(Duration::from_millis(300));
+        run.assert_memory_is_bounded(4 * MIB);
+        assert!((1..80).contains(&run.count("evicted_clients")), "seed {seed}");
+        assert!(spilled_before.is_none_or(|bytes| run.count("spill_live_bytes") < bytes + MIB), "buffers displaced data; seed {seed}");
+        run.assert_nothing_is_lost();
+    }
+}
+
+#[test]
+fn the_replies_to_deferred_reads_stay_within_the_bound() {
+    let mut run = Run::new(1, 1, true);
+    let large_keys = (2..run.keys).step_by(VALUE_BYTES.len());
+    let pipeline: String = large_keys.take(30).map(|key| format!("MGET{}\r\n", format!(" {key}").repeat(50))).collect();
+    run.abandon(run.world.client(), pipeline.as_bytes());
+    run.world.pass(Duration::from_millis(500));
+    run.assert_memory_is_bounded(ALLOWANCE_BYTES);
+    assert_eq!(run.count("evicted_clients"), 1);
+    run.assert_nothing_is_lost();
+}
+
+#[test]
+fn large_requests_wait_for_the_budget_and_all_succeed() {
+    const REQUEST_BYTES: usize = 16 << 20;
+    let mut run = Run::new(1, 2, false);
+    let mut clients: Vec<Client> = (0..14).map(|_| run.world.client()).collect();
+    let mut request = Vec::new();
+    put_request(&mut request, &[b"LPOS", b"absent", &vec![0; REQUEST_BYTES]]);
+    let (body, end) = request.split_at(REQUEST_BYTES);
+    clients.iter_mut().for_each(|client| client.queue_bytes(body));
+    let mut unsent_before = usize::MAX;
+    while let unsent = clients.iter_mut().map(Client::push).sum()
+        && unsent < unsent_before
+    {
+        unsent_before = unsent;
+        run.world.pass(Duration::from_micros(200));
+    }
+    run.assert_memory_is_bounded(REQUEST_BYTES as u64);
+    clients.iter_mut().for_each(|client| client.queue_bytes(end));
+    run.world.run_until("the uploads", |_| clients.iter_mut().map(Client::push).sum::<usize>() == 0);
+    clients.iter_mut().for_each(|client| assert_eq!(run.world.reply(client), Value::NullBulk));
+    assert_eq!(run.count("evicted_clients"), 0);
+}
+
+#[test]
+fn writers_wait_at_the_wal_budget() {
+    const WRITES: usize = 200;
+    for (cores, head) in [(1, "SET k"), (1, "EVAL return(redis.call('SET',KEYS[1],ARGV[1])) 1 k"), (4, "SET k")] {
+        let mut world = World::new(Recipe::new(1, cores).with_directory("/data").set("durability", "periodic").set("maxmemory", "64mb"));
+        world.recover();
+        world.net.disk(0).set_options(DiskOptions { latency_ns: 400_000_000..=400_000_000, ..DiskOptions::default() });
+        let value = value(2);
+        let mut request = Vec::new();
+        put_request(&mut request, &head.split(' ').map(str::as_bytes).chain([&value[..]]).collect::<Vec<_>>());
+        let mut client = world.client();
+        let mut sent = 0;
+        for _ in 0..1500 {
+            if client.push() == 0 && sent < WRITES {
+                client.queue_bytes(&request);
+                sent += 1;
+            }
+            world.pass(Duration::from_micros(200));
+        }
+        assert!((20..WRITES * 3 / 4).contains(&sent), "{sent} writes on {cores} cores");
+        world.net.disk(0).set_options(DiskOptions::default());
+        (0..sent).for_each(|_| assert_eq!(world.reply(&mut client).to_string(), "+OK"));
+    }
 }

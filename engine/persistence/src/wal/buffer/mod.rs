@@ -31,8 +31,11 @@ use std::collections::VecDeque;
 /// Bytes of entries after which a frame is closed. A single group may be larger.
 pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
 
-/// Buffered bytes at which backpressure stops execution. One request may exceed it.
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The buffers of all cores may hold this fraction of `maxmemory`, but at least the total minimum, within these bounds per core.
+const WAITING_DIVISOR: usize = 16;
+const WAITING_TOTAL_BYTES_MIN: usize = 16 << 20;
+const WAITING_BYTES_MIN: usize = 2 << 20;
+const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The largest command that can be logged. With its framing, it must fit in one file write.
 pub const COMMAND_BYTES_MAX: usize = netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3;
@@ -97,6 +100,8 @@ pub struct WalBuffer {
     filling: Payload,
     spare: Vec<u8>,
     closed_bytes: usize,
+    /// Where backpressure stops execution. One request of each connection may exceed it.
+    closed_bytes_max: usize,
     /// The newest LSN.
     last: Lsn,
     /// Everything up to here is durable.
@@ -141,6 +146,7 @@ impl Default for WalBuffer {
             filling: Payload::default(),
             spare: Vec::new(),
             closed_bytes: 0,
+            closed_bytes_max: WAITING_BYTES_MAX,
             last: Lsn(0),
             synced: Lsn(0),
             clock_ms: 0,
@@ -331,7 +337,16 @@ impl WalBuffer {
     /// Backpressure: whether so much is buffered that no more commands should run.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.closed_bytes > WAITING_BYTES_MAX
+        // A WAL that refuses writes may never drain, and reads must not wait for it.
+        self.closed_bytes > self.closed_bytes_max && (!self.refuses || self.closed_bytes > WAITING_BYTES_MAX)
+    }
+
+    /// Gives this buffer its share of `maxmemory`, which is zero without a limit.
+    #[doc(hidden)]
+    pub fn set_budget(&mut self, memory_bytes_max: u64, core_count: u16) {
+        let memory_bytes = if memory_bytes_max == 0 { usize::MAX } else { memory_bytes_max as usize };
+        let total_bytes = (memory_bytes / WAITING_DIVISOR).max(WAITING_TOTAL_BYTES_MIN);
+        self.closed_bytes_max = (total_bytes / usize::from(core_count)).clamp(WAITING_BYTES_MIN, WAITING_BYTES_MAX);
     }
 
     /// The size of the frames that wait for the writer.
