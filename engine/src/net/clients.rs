@@ -277,7 +277,8 @@ impl Clients {
                 closing.push(*id);
             } else if conn.login_expiry_s().is_some_and(|until_s| until_s <= cx.now.wall.0 / 1000) {
                 closing.push(*id);
-            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns {
+            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns && !conn.modes.has(Modes::REPLICA) {
+                // A replica has `repl-timeout` and its output limit instead.
                 metrics.closed_stuck += 1;
                 closing.push(*id);
             } else if !conn.needs_watching() {

@@ -891,3 +891,17 @@ fn only_durable_writes_are_replicated() {
         assert_eq!(world.ask(&mut reader, "GET a").to_string(), "\"shown\"");
     }
 }
+
+#[test]
+fn a_replica_that_stops_reading_is_kept_until_repl_timeout() {
+    let mut world = World::new(Recipe::new(1, 1).set("stuck-client-timeout", "1").set("repl-timeout", "5"));
+    let mut link = world.client();
+    Replica::full_sync(&mut world, &mut link, |_| {});
+    let mut client = world.client();
+    client.send_words(&[b"SET", b"k", &vec![0; 8 << 20]]);
+    world.reply(&mut client);
+    for expected in ["connected_slaves:1", "connected_slaves:0"] {
+        world.pass(Duration::from_secs(3));
+        assert!(world.ask(&mut client, "INFO replication").text().contains(expected), "{expected}");
+    }
+}
