@@ -94,11 +94,17 @@ fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut options: TrackingOption
     if options.prefixes.is_empty() && conn.caching.is_none() {
         options.prefixes.push(Box::default());
     }
-    let known = conn.caching.as_ref().map_or_else(Vec::new, |caching| caching.prefixes.clone());
-    options.prefixes.extend(known);
     options.prefixes.sort_unstable();
     let prefixes = options.prefixes.clone();
+    if let Some(caching) = &mut conn.caching {
+        options.prefixes.append(&mut caching.prefixes);
+    }
+    // The stable sort is linear for the prefixes that are already in order.
+    options.prefixes.sort();
     ctx.start_tracking(options);
+    if prefixes.is_empty() {
+        return reply.ok();
+    }
     let client = TrackingClient { core: ctx.core_id(), conn: ctx.conn_id() };
     ctx.scatter(ShardQuery::Listen(client, prefixes), Box::new(|_, _, reply| reply.ok()));
 }

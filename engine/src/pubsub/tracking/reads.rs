@@ -122,7 +122,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.actions.push(Action::UpdateKeyHooks);
     }
 
-    /// Registers the broadcast prefixes of a client on any core. An empty list unregisters it.
+    /// Registers further broadcast prefixes of a client on any core. An empty list unregisters it.
     pub(crate) fn on_broadcast_prefixes(&mut self, client: TrackingClient, prefixes: &[Box<[u8]>]) {
         if prefixes.is_empty() {
             self.tracking.remove_broadcast_client(client);

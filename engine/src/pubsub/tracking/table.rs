@@ -215,10 +215,12 @@ impl TrackingTable {
         (self.keys, self.order, self.readers) = (HashMap::new(), VecDeque::new(), 0);
     }
 
-    /// Sets a client's broadcast prefixes.
+    /// Adds to a client's broadcast prefixes. The earlier ones keep their positions, to which pending matches refer.
     pub(super) fn listen(&mut self, client: TrackingClient, prefixes: &[Box<[u8]>]) {
-        self.remove_broadcast_client(client);
-        self.broadcast_clients.push(BroadcastClient { client, prefixes: prefixes.to_vec() });
+        match self.broadcast_clients.iter_mut().find(|entry| entry.client == client) {
+            Some(entry) => entry.prefixes.extend_from_slice(prefixes),
+            None => self.broadcast_clients.push(BroadcastClient { client, prefixes: prefixes.to_vec() }),
+        }
     }
 
     /// Unregisters a broadcast client.
