@@ -2,7 +2,6 @@
 //!
 //! Quotas are checked before a command executes. Replay skips them, because a logged command has already been admitted.
 
-use crate::collection::LargeId;
 use crate::evict::Eviction;
 use crate::key::Db;
 use crate::shard::Shard;
@@ -143,8 +142,7 @@ impl Shard {
     /// The memory of a large collection, or zero for any other key. O(1).
     #[doc(hidden)]
     pub fn large_bytes_of(&self, db: Db, key: &[u8], now: u64) -> usize {
-        let record = self.live_raw_record(db, &self.key(key), now).filter(|record| record.tag().is_large());
-        record.map_or(0, |record| self.larges.get(LargeId::of(record)).bytes(&self.heap))
+        self.live_raw_record(db, &self.key(key), now).map_or(0, |record| self.large_memory(record))
     }
 
     /// Corrects a database's usage for a change of [`Shard::large_bytes_of`], until [`Shard::weigh_larges`] measures it again.

@@ -96,7 +96,7 @@ pub enum MeshMessage {
     Tracked(ReplyHandle),
     /// A tracking client has read these keys, which are still locked for it.
     Cached(TrackingClient, Vec<Box<[u8]>>),
-    /// Sets a client's broadcast tracking prefixes. An empty list removes them.
+    /// Adds to a client's broadcast tracking prefixes. An empty list removes them.
     Listen(TrackingClient, Vec<Box<[u8]>>),
     /// An invalidation for a tracking client.
     Stale(ConnId, Invalidation, Concern),

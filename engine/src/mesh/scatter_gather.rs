@@ -167,7 +167,7 @@ pub enum ShardQuery {
         /// Each core's scan cursor.
         places: Arc<[(CoreId, Cursor)]>,
     },
-    /// Sets a client's broadcast tracking prefixes.
+    /// Adds to a client's broadcast tracking prefixes.
     Listen(TrackingClient, Vec<Box<[u8]>>),
     /// Counts the subscribers of each name.
     Listeners {

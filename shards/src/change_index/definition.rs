@@ -85,7 +85,7 @@ impl Definition {
         !self.links.is_empty() || self.sinks_of(key).next().is_some() || self.is_counter(key)
     }
 
-    pub(super) fn tracks(&self, key: &[u8]) -> bool {
+    pub(crate) fn tracks(&self, key: &[u8]) -> bool {
         key.len() <= KEY_BYTES_MAX && self.covers(key)
     }
 

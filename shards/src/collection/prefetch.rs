@@ -50,7 +50,7 @@ impl Shard {
 impl Larges {
     /// A collection's hash table, or `None` if it has none or was freed.
     #[inline]
-    pub(super) fn members(&self, id: LargeId) -> Option<&Members> {
+    pub(crate) fn members(&self, id: LargeId) -> Option<&Members> {
         with_large!(self.slots.get(id.0 as usize)?.as_ref()?, large => large.table())
     }
 }

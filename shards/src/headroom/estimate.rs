@@ -3,20 +3,24 @@
 //! Most writes are sized by their arguments before they run. A handler that computes or copies a value asks just before it stores that.
 
 use super::{Growth, SMALL_WRITE_BYTES_MAX, UNCHECKED_BYTES_MAX};
+use crate::cold::stub::charged_bytes;
+use crate::collection::LargeId;
 use crate::collection::pack::Pack;
 use crate::command::properties::Attribute;
 use crate::command::{Call, Category, Command, Flags, Handler, KeyAccess, STRING_BYTES_MAX, keys_of};
 use crate::key::{Db, Key};
 use crate::keyspace::ENTRY_BYTES;
 use crate::shard::{Kind, Shard};
+use crate::storage::heap::Handle;
+use crate::storage::record::Record;
 use crate::value::{Type, json};
 use crate::wire::Args;
 use std::collections::BTreeMap;
 
-/// The least that an element of a large hash or set takes beyond its packed form: a table entry and a record's header.
-const MEMBER_OVERHEAD_BYTES: usize = ENTRY_BYTES + 4;
-/// The same for a sorted set, which also keeps a score and a handle in its B+tree.
-const SCORED_OVERHEAD_BYTES: usize = MEMBER_OVERHEAD_BYTES + 12;
+/// The least by which the record of an element exceeds its packed form.
+const HEADER_BYTES: usize = 4;
+/// A score and a handle in the B+tree of a sorted set.
+const ORDER_ENTRY_BYTES: usize = 12;
 
 /// A request that is about to run.
 #[derive(Clone, Copy)]
@@ -114,7 +118,23 @@ impl Shard {
     pub(crate) fn memory_of(&self, db: Db, key: &Key<'_>, now: u64) -> usize {
         let originals = self.headroom.as_ref().and_then(|headroom| headroom.originals.as_ref());
         let original = originals.and_then(|originals| originals.get(&(db, key.bytes.to_vec())).copied());
-        original.unwrap_or_else(|| self.inspect(db, key, now).map_or(0, |found| found.memory_bytes))
+        original.unwrap_or_else(|| self.locate_live(db, key, now).map_or(0, |(_, handle)| self.memory_at(handle)))
+    }
+
+    /// About what `MEMORY USAGE` reports for a record. O(1).
+    pub(super) fn memory_at(&self, handle: Handle) -> usize {
+        let record = self.raw_record(handle);
+        charged_bytes(record, self.heap.bytes_of(handle)) + ENTRY_BYTES + self.large_memory(record)
+    }
+
+    /// The approximate memory of a raw record's large collection, or zero. Measuring its table would not be O(1).
+    pub(crate) fn large_memory(&self, record: Record<'_>) -> usize {
+        if !record.tag().is_large() {
+            return 0;
+        }
+        let id = LargeId::of(record);
+        let len = self.larges.members(id).map_or(0, |members| members.len());
+        self.larges.get(id).element_bytes() + len * index_bytes(record.kind())
     }
 }
 
@@ -143,7 +163,12 @@ impl Call<'_, '_> {
 
 /// The memory of a large collection whose `len` elements take `packed_bytes` when they are packed.
 pub(crate) fn collection_bytes(kind: Kind, len: usize, packed_bytes: usize) -> usize {
-    packed_bytes + len * if kind == Kind::SortedSet { SCORED_OVERHEAD_BYTES } else { MEMBER_OVERHEAD_BYTES }
+    packed_bytes + len * (HEADER_BYTES + index_bytes(kind))
+}
+
+/// What an element of a large hash, set or sorted set takes outside its record.
+fn index_bytes(kind: Kind) -> usize {
+    if kind == Kind::SortedSet { ENTRY_BYTES + ORDER_ENTRY_BYTES } else { ENTRY_BYTES }
 }
 
 /// The memory of a validated packed value once it is stored.

@@ -1,11 +1,8 @@
 //! Measures how much of a shard's memory may be evicted. Where that is uncertain, it errs toward more, so that a write which fits runs.
 
 use super::Scope;
-use crate::cold::stub::charged_bytes;
-use crate::collection::LargeId;
 use crate::evict::Eviction;
 use crate::key::Db;
-use crate::keyspace::ENTRY_BYTES;
 use crate::rng::Rng;
 use crate::shard::Shard;
 use crate::storage::table::Entry;
@@ -101,8 +98,6 @@ impl Shard {
     }
 
     fn bytes_if_persistent(&self, entry: Entry) -> Option<usize> {
-        let record = Some(self.raw_record(entry.handle)).filter(|record| record.deadline().is_none())?;
-        let large_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).bytes(&self.heap) } else { 0 };
-        Some(charged_bytes(record, self.heap.bytes_of(entry.handle)) + ENTRY_BYTES + large_bytes)
+        self.raw_record(entry.handle).deadline().is_none().then(|| self.memory_at(entry.handle))
     }
 }

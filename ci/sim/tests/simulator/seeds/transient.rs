@@ -270,7 +270,7 @@ fn large_requests_wait_for_the_budget_and_all_succeed() {
     let (body, end) = request.split_at(REQUEST_BYTES);
     clients.iter_mut().for_each(|client| client.queue_bytes(body));
     let mut unsent_before = usize::MAX;
-    while let unsent = clients.iter_mut().map(Client::push).sum()
+    while let unsent = clients.iter_mut().map(Client::push).sum::<usize>()
         && unsent < unsent_before
     {
         unsent_before = unsent;
@@ -287,7 +287,8 @@ fn large_requests_wait_for_the_budget_and_all_succeed() {
 fn writers_wait_at_the_wal_budget() {
     const WRITES: usize = 200;
     for (cores, head) in [(1, "SET k"), (1, "EVAL return(redis.call('SET',KEYS[1],ARGV[1])) 1 k"), (4, "SET k")] {
-        let mut world = World::new(Recipe::new(1, cores).with_directory("/data").set("durability", "periodic").set("maxmemory", "64mb"));
+        let mut world =
+            World::new(Recipe::new(1, cores).with_directory("/data").set("durability", "periodic:1000").set("maxmemory", "64mb"));
         world.recover();
         world.net.disk(0).set_options(DiskOptions { latency_ns: 400_000_000..=400_000_000, ..DiskOptions::default() });
         let value = value(2);

@@ -337,7 +337,7 @@ impl WalBuffer {
     /// Backpressure: whether so much is buffered that no more commands should run.
     #[inline]
     pub fn is_full(&self) -> bool {
-        // A WAL that refuses writes may never drain, and reads must not wait for it.
+        // A WAL that refuses writes may never drain. Reads then wait only if evictions keep adding to it.
         self.closed_bytes > self.closed_bytes_max && (!self.refuses || self.closed_bytes > WAITING_BYTES_MAX)
     }
 
