@@ -148,10 +148,11 @@ class Standalone(unittest.TestCase):
 
     def test_every_blocking_read_misses(self) -> None:
         writes = ["SET n 5", "HSET h f v", "JSON.SET j $ [1]", "FT.CREATE hashes SCHEMA f TAG"]
-        script = "return {redis.call('INCR', 'n'), redis.call('HSET', 'h', 'f', 'w'), redis.call('DEL', 'j')}"
+        script = "return {redis.call('INCR', 'n'), redis.call('HSET', 'h', 'f', 'w'), redis.call('JSON.DEL', 'j', '$[0]')}"
         requests: list[tuple[list[object], object]] = [
             (["EVAL", script, 0], [1, 1, 0]),
-            (["FT.SEARCH", "hashes", "@f:{v}"], [0]),
+            # The index has matched the document before its fields are read.
+            (["FT.SEARCH", "hashes", "@f:{v}"], [1, b"h", []]),
             (["DEBUG", "DIGEST"], b"0" * 40),
         ]
         for request, expected in requests:
@@ -160,6 +161,8 @@ class Standalone(unittest.TestCase):
                 self.assertEqual(client.call(*request), expected)
                 self.assertEqual(set(read_all(client)), {None})
                 self.assertIsNone(client.call("JSON.GET", "j"))
+                self.assertNotEqual(client.call("HGET", "h", "f"), b"v")
+                self.assertEqual(client.call("FT.SEARCH", "hashes", "@f:{v}"), [0])
                 client.call("SET", "commits the evictions", 1)
                 state = [client.call("GET", "n"), client.call("HGETALL", "h")]
                 self.server.kill()
@@ -170,7 +173,7 @@ class Standalone(unittest.TestCase):
     def test_replay_evicts_what_depends_on_a_damaged_value(self) -> None:
         writes = ["SET counter 5", "SET replaced 5", "RPUSH {a}from x", "HSET hash a 1 b 2"]
         logged = [
-            *("INCR counter", "INCR replaced", "SET replaced 1", "RPUSH {a}to y", "LMOVE {a}from {a}to LEFT LEFT", "HDEL hash a"),
+            *("INCR counter", "INCR replaced", "SET replaced 1", "RPUSH {a}to y", "COPY {a}from {a}to REPLACE", "HDEL hash a"),
             *("SWAPDB 0 1", "SELECT 1", "INCR counter", "INCR replaced", "HDEL hash b", "HSET hash c 3", "RPUSH {a}to z", "SWAPDB 0 1"),
         ]
         self.start_ruined("replay", *CACHE, writes=writes, logged=logged)

@@ -28,6 +28,8 @@ struct Held {
     bytes: usize,
     /// The part that may be a single request or reply.
     single_bytes: usize,
+    /// Unused output capacity, in addition to `bytes`.
+    spare_bytes: usize,
 }
 
 struct Upload {
@@ -45,17 +47,20 @@ impl LargeBuffers {
 
     fn counted_bytes(&self) -> usize {
         let exempt_bytes = self.held.values().map(|held| held.single_bytes).max().unwrap_or(0);
-        self.held.values().map(|held| held.bytes).sum::<usize>() - exempt_bytes
+        self.held.values().map(|held| held.bytes + held.spare_bytes).sum::<usize>() - exempt_bytes
     }
 }
 
 impl Held {
     /// The next measurement of a connection that is about to get `more_bytes` of output. `None` if it holds little.
     fn measure(self, conn: &Connection, more_bytes: usize) -> Option<Held> {
-        let bytes = conn.memory_bytes() - conn.borrowed_bytes() - (conn.output.capacity() - conn.output.len()) + more_bytes;
+        let spare_bytes = conn.output.capacity() - conn.output.len();
+        let bytes = conn.memory_bytes() - conn.borrowed_bytes() - spare_bytes + more_bytes;
         let request_bytes = conn.input.capacity() + conn.multi.as_ref().map_or(0, |multi| multi.memory_bytes());
         let single_bytes = self.single_bytes.max(bytes.saturating_sub(self.bytes)).max(request_bytes).min(bytes);
-        (bytes > LARGE_BYTES_MIN && conn.may_be_evicted()).then_some(Held { bytes, single_bytes })
+        // Any reply that follows a large one doubles its buffer, which must not close the client.
+        let spare_bytes = spare_bytes.saturating_sub(single_bytes);
+        (bytes > LARGE_BYTES_MIN && conn.may_be_evicted()).then_some(Held { bytes, single_bytes, spare_bytes })
     }
 }
 

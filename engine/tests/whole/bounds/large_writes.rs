@@ -106,8 +106,9 @@ fn a_write_beyond_the_headroom_changes_nothing() {
         server.run("SDIFFSTORE {b}new {a}set {a}set");
         server.run("DEL {a}set");
         server.run("COPY {a}string {b}new");
-        server.run("COPY {a}string {b}new REPLACE");
+        // This also lets the shards divide the quota anew. One that is over its part refuses every write.
         server.assert_neighbor_is_intact();
+        server.run("COPY {a}string {b}new REPLACE");
         server.run("FLUSHDB");
         server.run("SETRANGE {c}new 3000000 x");
     }

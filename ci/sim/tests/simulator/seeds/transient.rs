@@ -287,8 +287,9 @@ fn large_requests_wait_for_the_budget_and_all_succeed() {
 fn writers_wait_at_the_wal_budget() {
     const WRITES: usize = 200;
     for (cores, head) in [(1, "SET k"), (1, "EVAL return(redis.call('SET',KEYS[1],ARGV[1])) 1 k"), (4, "SET k")] {
-        let mut world =
-            World::new(Recipe::new(1, cores).with_directory("/data").set("durability", "periodic:1000").set("maxmemory", "64mb"));
+        let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
+        let recipe = Recipe { network, ..Recipe::new(1, cores) };
+        let mut world = World::new(recipe.with_directory("/data").set("durability", "periodic:1000").set("maxmemory", "64mb"));
         world.recover();
         world.net.disk(0).set_options(DiskOptions { latency_ns: 400_000_000..=400_000_000, ..DiskOptions::default() });
         let value = value(2);
@@ -296,13 +297,14 @@ fn writers_wait_at_the_wal_budget() {
         put_request(&mut request, &head.split(' ').map(str::as_bytes).chain([&value[..]]).collect::<Vec<_>>());
         let mut client = world.client();
         let mut sent = 0;
-        for _ in 0..1500 {
-            if client.push() == 0 && sent < WRITES {
+        let until_ns = world.net.now().monotonic.0 + 300_000_000;
+        world.run_until("the writes", |net| {
+            while client.push() == 0 && sent < WRITES {
                 client.queue_bytes(&request);
                 sent += 1;
             }
-            world.pass(Duration::from_micros(200));
-        }
+            net.now().monotonic.0 >= until_ns
+        });
         assert!((20..WRITES * 3 / 4).contains(&sent), "{sent} writes on {cores} cores");
         world.net.disk(0).set_options(DiskOptions::default());
         (0..sent).for_each(|_| assert_eq!(world.reply(&mut client).to_string(), "+OK"));
