@@ -297,16 +297,24 @@ fn writers_wait_at_the_wal_budget() {
         put_request(&mut request, &head.split(' ').map(str::as_bytes).chain([&value[..]]).collect::<Vec<_>>());
         let mut client = world.client();
         let mut sent = 0;
-        let until_ns = world.net.now().monotonic.0 + 300_000_000;
-        world.run_until("the writes", |net| {
-            while client.push() == 0 && sent < WRITES {
+        // A core keeps polling while forwarded requests wait for its WAL, so the clock must be advanced explicitly.
+        let step = |world: &mut World| {
+            world.turn_all();
+            world.net.advance(Duration::from_micros(100));
+        };
+        for _ in 0..3000 {
+            if client.push() == 0 && sent < WRITES {
                 client.queue_bytes(&request);
                 sent += 1;
             }
-            net.now().monotonic.0 >= until_ns
-        });
+            step(&mut world);
+        }
         assert!((20..WRITES * 3 / 4).contains(&sent), "{sent} writes on {cores} cores");
         world.net.disk(0).set_options(DiskOptions::default());
+        for _ in 0..5000 {
+            client.pump();
+            step(&mut world);
+        }
         (0..sent).for_each(|_| assert_eq!(world.reply(&mut client).to_string(), "+OK"));
     }
 }
