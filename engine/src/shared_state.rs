@@ -11,6 +11,7 @@ use crate::indexes::cursors::Cursors;
 use crate::memory::DefragSignals;
 use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::pressure::MemoryPressure;
+use crate::memory::sql::SqlMemory;
 use crate::memory::transient::MemoryAccounts;
 use crate::migration::Idle;
 use crate::moves::SharedMoves;
@@ -95,6 +96,7 @@ pub struct SharedState {
     pub(crate) headroom: Arc<HeadroomLedger>,
     /// The memory of history and timers, and which namespaces are full.
     pub(crate) memory_pressure: MemoryPressure,
+    pub(crate) sql_memory: SqlMemory,
     /// Every core's charged memory and client buffers.
     pub(crate) memory_accounts: MemoryAccounts,
     /// The spill logs, with `disk-limit`.
@@ -219,6 +221,7 @@ impl SharedState {
             headroom: Arc::new(HeadroomLedger::new(usize::from(placement.core_count()))),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
+            sql_memory: SqlMemory::default(),
             memory_accounts: MemoryAccounts::new(placement.core_count()),
             spill: SharedSpill::default(),
             defrag: DefragSignals::default(),

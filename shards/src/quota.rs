@@ -127,6 +127,38 @@ impl Shard {
         own.map_or(self.eviction, |own| own.compatible_with(self.eviction))
     }
 
+    /// About how much eviction could free at a database's quota or, given `None`, at the server's limit. It takes a database's keys
+    /// to be of one size. O(n) in the databases.
+    #[doc(hidden)]
+    pub fn estimate_evictable_bytes(&self, db: Option<Db>) -> usize {
+        if let Some(db) = db {
+            let key_bytes = self.bytes_of_db(db) - self.stores().charged_bytes_of(db.0);
+            return (key_bytes as f64 * self.evictable_fraction(db, self.eviction_of(db))) as usize;
+        }
+        let mut record_bytes = 0;
+        let mut evictable_record_bytes = 0.0;
+        for (keyspace, db) in self.dbs.iter().zip(0..).filter(|(keyspace, _)| keyspace.len() > 0) {
+            record_bytes += keyspace.record_bytes();
+            evictable_record_bytes += keyspace.record_bytes() as f64 * self.evictable_fraction(Db(db), self.eviction);
+        }
+        // Large collections are not measured by database, so they are taken to be spread like the records.
+        let key_bytes = self.used_bytes().saturating_sub(self.stores().resident_bytes());
+        (key_bytes as f64 * evictable_record_bytes / record_bytes.max(1) as f64) as usize
+    }
+
+    /// The fraction of a database's keys that both its own policy and `policy` may evict.
+    fn evictable_fraction(&self, db: Db, policy: Eviction) -> f64 {
+        let keyspace = &self.dbs[usize::from(db.0)];
+        let policies = [self.eviction_of(db), policy];
+        if keyspace.len() == 0 || policies.contains(&Eviction::NoEviction) {
+            0.0
+        } else if policies.iter().any(|policy| policy.spares_lasting()) {
+            keyspace.timed() as f64 / keyspace.len() as f64
+        } else {
+            1.0
+        }
+    }
+
     /// Whether a database exceeds this shard's part of its memory quota.
     #[doc(hidden)]
     pub fn is_over_quota(&self, db: Db) -> bool {

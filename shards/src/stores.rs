@@ -22,7 +22,7 @@ pub use layouts::{Layouts, StoreCounts};
 #[doc(hidden)]
 pub use store::layout::STORES_MAX;
 #[doc(hidden)]
-pub use store::limits::{Allocation, Allowance};
+pub use store::limits::{Allocation, Allowance, TransientBudget, TransientUsage};
 pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait, Waiters};
 #[doc(hidden)]
 pub use store::{Erasure, Tally};

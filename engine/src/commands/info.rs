@@ -299,6 +299,8 @@ impl View {
             "memory_full": u8::from(ctx.is_memory_full(None)),
             "memory_full_namespaces": ctx.full_namespaces().count(),
             "mem_history": pressure.history_bytes,
+            "mem_sql_history": ctx.shared().sql_memory.total().resident_history_bytes,
+            "mem_sql_staged": ctx.shared().sql_memory.total().resident_staged_bytes,
             "history_memory_compactions": pressure.history_compactions,
             "timers_deferred": pressure.deferred_timers,
             "mem_allocator": "mimalloc",

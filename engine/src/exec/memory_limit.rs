@@ -4,6 +4,7 @@ use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::memory::MemoryBudget;
 use crate::memory::pressure::Scope;
 use crate::memory::reserve::allocation_of;
+use crate::memory::sql::Disk;
 use crate::shared_state::SharedState;
 use base::request::{Job, Request};
 use base::slot_map::CoreId;
@@ -123,6 +124,7 @@ impl Executor {
         now: MonotonicNs,
         is_urgent: bool,
     ) {
+        shared.sql_memory.update(core, &mut self.shard, budget.fixed_bytes, Disk::of(&shared.spill), &self.settings);
         shared.memory_pressure.update(core, &mut self.shard, budget.fixed_bytes, &self.settings, now, is_urgent);
         self.quotas.reserves().set_fixed_bytes(shared.memory_accounts.fixed_bytes());
         self.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));

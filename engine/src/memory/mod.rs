@@ -7,6 +7,7 @@ mod defrag;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
 pub(crate) mod reserve;
+pub(crate) mod sql;
 pub(crate) mod transient;
 
 #[doc(hidden)]

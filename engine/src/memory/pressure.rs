@@ -192,7 +192,7 @@ impl Usage {
 }
 
 /// The max-min fair share of `total`: those who use less keep what they have, and the others divide the rest equally.
-fn fair_share(mut total: usize, mut uses: Vec<usize>) -> usize {
+pub(super) fn fair_share(mut total: usize, mut uses: Vec<usize>) -> usize {
     uses.sort_unstable();
     for (index, used) in uses.iter().enumerate() {
         let rest = uses.len() - index;
@@ -204,7 +204,7 @@ fn fair_share(mut total: usize, mut uses: Vec<usize>) -> usize {
     total
 }
 
-fn limit_of(scope: Scope, settings: &Settings) -> Option<usize> {
+pub(super) fn limit_of(scope: Scope, settings: &Settings) -> Option<usize> {
     let limit = scope.map_or(Some(settings.memory_bytes_max), |db| Some(settings.namespaces.get(db)?.bytes_max));
     limit.filter(|limit| *limit > 0).map(|limit| limit as usize)
 }
@@ -224,6 +224,7 @@ fn measure(shard: &Shard, overhead_bytes: usize, settings: &Settings) -> BTreeMa
             usage.deferred_timers += deferred_timers;
         }
     }
+    charged_bytes = charged_bytes.saturating_sub(shard.stores().uncharged_transient_bytes());
     let server = usage.entry(None).or_default();
     (server.charged_bytes, server.can_evict, server.can_spill) = (charged_bytes, shard.can_evict(None), shard.has_relief());
     usage

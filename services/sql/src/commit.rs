@@ -62,7 +62,9 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
         return commit_with_timestamp(ctx, request, issued, staged, &operations);
     }
     let hold = if staged > 0 { Some(new_hold(ctx, &request, &operations)?) } else { None };
-    let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || request.active.len() >= ACTIVE_MAX);
+    // History cannot be compacted past a hold, so shorter commits must then stop overtaking it.
+    let is_crowded = request.active.len() >= ACTIVE_MAX || ctx.headroom().is_history_full(ctx);
+    let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || is_crowded);
     let is_in_the_way = |other: &&Hold| needs_all || other.id == request.id || operations.iter().any(|op| op.conflicts_with(other));
     if let Some(other) = request.active.iter().find(is_in_the_way) {
         return wait_until_applied(ctx, other, timeout_ms);
@@ -155,7 +157,20 @@ pub(crate) fn record_moves(ctx: &mut Context<'_>, operations: &[Operation<'_>]) 
     }
 }
 
+/// Staged parts evict nothing, so a transaction that can never fit fails here, before any key has made way for it.
 pub(crate) fn stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let headroom = ctx.headroom();
+    if headroom.staging_bytes == 0 {
+        let remedy = "write fewer rows at a time, or raise maxmemory, disk-limit or the namespace's max-memory";
+        return Err(Error::new("OOM", format!("the transaction is larger than the memory that is free or can be evicted; {remedy}")));
+    }
+    if headroom.is_staging_paused {
+        return Err(Error::new("TRYAGAIN", "this core has used its share of the memory for staged writes"));
+    }
+    force_stage(ctx, args)
+}
+
+pub(crate) fn force_stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse_write(ctx, args)?;
     request.register(ctx, args)?;
     let key = [&request.id.after(STAGED)[..], &args.unsigned("index")?.to_be_bytes()].concat();

@@ -82,6 +82,11 @@ pub(crate) fn active(store: &Store) -> Vec<Hold> {
     store.rows(&KeyRange::prefix(APPLYING)).filter_map(|(_, value)| Hold::decode(value)).collect()
 }
 
+/// The oldest revision that a new snapshot reads.
+pub(crate) fn oldest_base(store: &Store) -> Revision {
+    active(store).iter().map(|hold| hold.base).fold(store.revision(), Revision::min)
+}
+
 /// The revision at which a snapshot reads `key`.
 pub(crate) fn revision_of<'a>(holds: impl IntoIterator<Item = &'a Hold>, key: &[u8], snapshot: Revision) -> Revision {
     holds.into_iter().find(|hold| hold.is_partial_at(snapshot) && hold.contains(key)).map_or(snapshot, |hold| hold.base)

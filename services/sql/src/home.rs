@@ -62,7 +62,8 @@ pub(crate) fn clock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
 /// Adds stores to the list, and returns all. The first one makes the database distributed. After an addition, even of a known
 /// store, everything that this store has logged is durable.
 pub(crate) fn stores(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let (request, timeout_ms) = (Request::parse(ctx, args)?, timeout_ms(args)?);
+    let request = Request::parse(ctx, args)?.unless_expired(ctx)?;
+    let timeout_ms = timeout_ms(args)?;
     for added in list(args, STORES_MAX, store_number)? {
         ctx.feature_level().require(FeatureLevel::V4, "a distributed database")?;
         // Such a commit has no timestamp.

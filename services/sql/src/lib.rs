@@ -29,7 +29,8 @@ mod two_phase_tests;
 use store::{Command, Scope, Service};
 
 /// The SQL storage service.
-pub const SERVICE: Service = Service::new("sql", COMMANDS).on_deadline(maintenance::run).on_resume(state::resume);
+pub const SERVICE: Service =
+    Service::new("sql", COMMANDS).on_deadline(maintenance::run).on_resume(state::resume).serves_snapshots(holds::oldest_base);
 
 /// The most keys in one read or lock request.
 const BATCH_KEYS_MAX: usize = 512;
@@ -90,7 +91,7 @@ const COMMANDS: &[Command] = &[
         "O(log N) per operation"
     ),
     command!(
-        Command::write("sql.forcestage", -10, commit::stage).allow_oom().allocation(commit::forced_stage_allocation),
+        Command::write("sql.forcestage", -10, commit::force_stage).allow_oom().allocation(commit::forced_stage_allocation),
         " registered index operation...",
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"

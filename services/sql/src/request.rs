@@ -107,9 +107,12 @@ impl Request {
         if ctx.row(FORMAT).is_none() {
             ctx.put_row(FORMAT, &[1])?;
         }
-        let request = Request::parse(ctx, args)?;
-        // An error after a write would discard the unlogged state, so the reply must not be the first to notice this.
-        ctx.check_revision(request.base_of(CATALOG)).map(|()| request)
+        Request::parse(ctx, args)?.unless_expired(ctx)
+    }
+
+    /// An error after a write would discard the unlogged state, so the reply must not be the first to notice an expired snapshot.
+    pub(crate) fn unless_expired(self, store: &Store) -> Result<Request> {
+        store.check_revision(self.base_of(CATALOG)).map(|()| self)
     }
 
     /// Reads `registered` and enters the transaction in the lock table. If it was entered before, it must still be there.

@@ -3,6 +3,7 @@
 use crate::SERVICE;
 use crate::layout::{pack, unpack};
 use crate::state::LEASE_MS;
+use store::limits::TransientBudget;
 use store::testing::{Harness, Rng};
 use store::{Attempt, Outcome, Stats, Stores, Value};
 
@@ -272,6 +273,51 @@ fn a_large_commit_delays_only_the_writers_of_its_ranges() {
     assert_eq!(step(&mut stores, &line(3, during, "lock BLOCK 0 0 0 UPDATE ROWWAIT a UPDATE ROWWAIT k0")), "[[1 0] [1 1]]");
     assert_eq!(step(&mut stores, &line(3, during, "commit BLOCK 0 1 0 READ k0 k1 PUT a 2")), "CONFLICT");
     assert_eq!(step(&mut stores, &line(3, during, "commit BLOCK 0 1 0 READ a b PUT a 2")), "0");
+}
+
+#[test]
+fn history_beyond_its_budget_expires_the_oldest_snapshots() {
+    let mut db = Database::new();
+    db.0.limit_transactions(TransientBudget { history_bytes_max: 100_000, ..TransientBudget::UNLIMITED });
+    db.run(1, 0, "renew 2");
+    db.lock(2, "UPDATE WAIT b");
+    (0..100).for_each(|_| db.write(&format!("PUT a {}", "x".repeat(10_000))));
+    assert!(db.stats().bytes < 120_000);
+    let recent = revision(db.0.stores()) - 5;
+    assert_eq!(db.run(1, recent, "get 0 b"), "[1]");
+    for request in ["get 0 b", "commit BLOCK 0 0 0 PUT c 1", "stores BLOCK 0 1"] {
+        assert_eq!(db.run(1, 2, request), "COMPACTED");
+    }
+    assert_eq!(db.lock(3, "UPDATE NOWAIT b"), "NOWAIT");
+    db.0.limit_transactions(TransientBudget { history_bytes_max: 0, ..TransientBudget::UNLIMITED });
+    assert_eq!(db.run(1, recent, "get 0 b"), "COMPACTED");
+}
+
+#[test]
+fn a_large_commit_stays_atomic_without_a_budget_for_history() {
+    let mut stores = begin_large_commit("TRACKED");
+    stores.set_transient_budgets(TransientBudget { history_bytes_max: 0, ..TransientBudget::UNLIMITED }, None);
+    stores.maintain(1);
+    assert_eq!(step(&mut stores, &line(3, 0, "get 0 k0 k4")), "[0 nil]");
+    step(&mut stores, &line(2, 0, "stage 0 0 PUT b 1"));
+    assert_eq!(step(&mut stores, &line(2, 0, "commit BLOCK 0 1 1 HOLD a c")), "nil");
+    let during = revision(&stores);
+    finish_commits(&mut stores);
+    assert_eq!(step(&mut stores, &line(3, during, "get 0 k0 k4")), "COMPACTED");
+    assert_eq!(step(&mut stores, &line(3, 0, "get 0 k0 k4")), "[1 1]");
+}
+
+#[test]
+fn staging_waits_beyond_its_share_and_fails_beyond_its_budget() {
+    let mut db = Database::new();
+    let budget = TransientBudget { uncharged_staged_bytes_max: 15_000, content_bytes_max: 20_000, ..TransientBudget::UNLIMITED };
+    let part = |index: u32| format!("stage 0 {index} PUT k{index} {}", "x".repeat(10_000));
+    db.0.limit_transactions(TransientBudget { content_bytes_share: 10_000, ..budget });
+    assert_eq!([0, 1].map(|index| db.run(1, 0, &part(index))), ["nil", "TRYAGAIN"]);
+    db.0.limit_transactions(budget);
+    assert_eq!([1, 2].map(|index| db.run(1, 0, &part(index))), ["nil", "OOM"]);
+    assert!((15_000..16_000).contains(&db.0.stores().uncharged_bytes()));
+    assert_eq!(db.run(2, 0, "forcestage 0 0 DEL a"), "nil");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn aborted() -> Error {
 
 pub(crate) fn prepare(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     ctx.feature_level().require(FeatureLevel::V4, "a two-phase commit")?;
-    let request = Request::parse(ctx, args)?;
+    let request = Request::parse(ctx, args)?.unless_expired(ctx)?;
     let (id, Prepare { primary, step, staged, .. }) = (request.id, Prepare::parse(args)?);
     let operations = commit::parse(&mut { *args }, FeatureLevel::LATEST)?;
     commit::check_staged(ctx, id, staged, Some(&operations))?;

@@ -5,7 +5,7 @@ mod renewals;
 
 pub(crate) use renewals::Renewals;
 
-use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{Headroom, KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::transaction::{Op, Transaction};
 use crate::{Access, Error, FeatureLevel, KeyRange, Result, Retention, Revision, Store};
 use std::any::Any;
@@ -66,6 +66,7 @@ pub struct Context<'a> {
     pub(crate) attempt: &'a Attempt,
     pub(crate) cache: &'a mut Cache,
     pub(crate) cache_bytes_max: usize,
+    pub(crate) headroom: Headroom,
     pub(crate) renewals: &'a mut Renewals,
     /// The encoded operations so far.
     pub(crate) ops: Vec<u8>,
@@ -255,6 +256,12 @@ impl<'a> Context<'a> {
     #[doc(hidden)]
     pub fn cache_bytes_max(&self) -> usize {
         self.cache_bytes_max
+    }
+
+    /// What is left of the budgets of a service that [serves snapshots](crate::Service::serves_snapshots).
+    #[doc(hidden)]
+    pub fn headroom(&self) -> Headroom {
+        self.headroom
     }
 
     fn check_size(&self, key: &[u8], key_bytes_max: usize, value: &[u8]) -> Result<()> {

@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub use crate::stores::memory::{Allowance, StoreUsage};
+#[doc(hidden)]
+pub use crate::stores::transient::{Headroom, TransientBudget, TransientUsage};
 
 /// The longest versioned key.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;

@@ -387,7 +387,11 @@ impl Store {
 
     /// The memory of the history, or zero if the retention policy keeps all of it.
     pub(crate) fn compactable_bytes(&self) -> usize {
-        if self.retention() == Retention::default() { 0 } else { self.table(Table::History).bytes() + self.table(Table::Changes).bytes() }
+        if self.retention() == Retention::default() { 0 } else { self.history_bytes() }
+    }
+
+    pub(crate) fn history_bytes(&self) -> usize {
+        self.table(Table::History).bytes() + self.table(Table::Changes).bytes()
     }
 
     /// The revision to compact to in order to free about `bytes`, or less if that takes many changes.

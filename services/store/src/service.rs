@@ -4,7 +4,7 @@ use crate::layout::Locator;
 use crate::limits::Allocation;
 use crate::spill::Prefetch;
 use crate::stores::erase::EraseHook;
-use crate::{Args, Context, KeyRange, Result, Retention, Value};
+use crate::{Args, Context, KeyRange, Result, Retention, Revision, Store, Value};
 
 /// Runs a command. The arguments start after the command name.
 pub type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Value>;
@@ -14,6 +14,8 @@ pub type DeadlineHook = fn(&mut Context<'_>, &[u8]) -> Result<()>;
 pub type Accesses = Vec<(KeyRange, Access)>;
 /// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail too.
 pub type KeyFinder = fn(&mut Args<'_>, &mut Accesses) -> Result<()>;
+/// The newest revision to which a store may be compacted for lack of memory.
+pub(crate) type TrimLimit = fn(&Store) -> Revision;
 /// Declares the reads of a request.
 type ReadFinder = fn(&mut Args<'_>, &mut Prefetch<'_>) -> Result<()>;
 /// Classifies a request. If it fails, the handler must fail too.
@@ -54,6 +56,8 @@ pub struct Service {
     pub(crate) deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
     pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
     pub(crate) raises_revision: bool,
+    /// See [`Service::serves_snapshots`].
+    pub(crate) trim_limit: Option<TrimLimit>,
     /// See [`Service::spreads`].
     #[doc(hidden)]
     pub locator: Option<Locator>,
@@ -72,6 +76,7 @@ impl Service {
             on_erase: None,
             on_resume: |_| Ok(()),
             raises_revision: false,
+            trim_limit: None,
             locator: None,
         }
     }
@@ -101,6 +106,13 @@ impl Service {
     #[doc(hidden)]
     pub const fn raises_revision(self) -> Service {
         Service { raises_revision: true, ..self }
+    }
+
+    /// Declares that it keeps history only for open snapshots, and stages writes in unversioned rows. Both then have a
+    /// [budget](crate::limits::TransientBudget). History beyond it is compacted, but not past `trim_limit`.
+    #[doc(hidden)]
+    pub const fn serves_snapshots(self, trim_limit: TrimLimit) -> Service {
+        Service { trim_limit: Some(trim_limit), ..self }
     }
 
     /// Sets the hook for `NAMESPACE ERASE`. Without one, its stores are reported as skipped.

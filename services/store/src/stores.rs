@@ -5,10 +5,12 @@ pub(crate) mod editor;
 pub(crate) mod erase;
 mod floor;
 pub(crate) mod memory;
+pub(crate) mod transient;
 
 use crate::codec::put_numbers;
 use crate::context::{Cache, Renewals, WalWait};
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
+use crate::service::TrimLimit;
 use crate::share::Limit;
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
@@ -59,6 +61,8 @@ struct Slot {
     cache: Cache,
     renewals: Renewals,
     needs_resume: bool,
+    /// That of its service.
+    trim_limit: Option<TrimLimit>,
     /// See [`Stores::suspend`].
     is_suspended: bool,
     /// The values last recorded in [`Stores::schedule`] and [`Stores::accounts`].
@@ -203,7 +207,8 @@ impl Stores {
             spent += 1 + logged.map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
         }
         let allowance = self.accounts.allowance(id.db);
-        if self.get(id).is_some_and(|store| store.has_excess_history(allowance) || store.compaction_due().is_some_and(|due| due <= now)) {
+        let is_due = |slot: &Slot| slot.has_excess_history(allowance) || slot.store.compaction_due().is_some_and(|due| due <= now);
+        if self.slots.get(id).is_some_and(|slot| is_due(slot)) {
             self.write(id, now, |ctx| {
                 ctx.apply(Op::Compact(ctx.oldest_to_keep(now)));
                 ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
@@ -409,10 +414,12 @@ impl Stores {
         attempt: &Attempt,
         body: impl FnOnce(&mut Context<'_>) -> Result<T>,
     ) -> Result<T> {
-        let (retention, floor) = (self.service(id).retention, self.revision_floor(id));
+        let &Service { retention, trim_limit, .. } = self.service(id);
+        let floor = self.revision_floor(id);
+        let allowance = self.accounts.allowance(id.db);
         let mut created = None;
         let slot = self.slots.get_mut(id).unwrap_or_else(|| {
-            let slot = created.insert(Box::<Slot>::default());
+            let slot = created.insert(Box::new(Slot { trim_limit, ..Slot::default() }));
             let header = &mut slot.store.header;
             (header.retention, header.revision, header.compacted) = (retention, floor.unwrap_or(1), floor.unwrap_or(0));
             slot
@@ -428,7 +435,8 @@ impl Stores {
             is_writable,
             attempt,
             cache,
-            cache_bytes_max: self.accounts.allowance(id.db).cache_bytes,
+            cache_bytes_max: allowance.cache_bytes,
+            headroom: allowance.headroom,
             renewals: &mut slot.renewals,
             ops: Vec::new(),
             wait: None,
@@ -450,7 +458,7 @@ impl Stores {
             slot.cache = None;
             return result;
         }
-        if let Some(revision) = ctx.revision_to_trim(self.accounts.allowance(id.db)) {
+        if let Some(revision) = ctx.revision_to_trim(allowance, trim_limit) {
             ctx.apply(Op::Compact(revision));
             self.accounts.trimmed.insert(id.clone());
         }
@@ -479,7 +487,8 @@ impl Stores {
 
     /// Applies persisted data. `change` returns whether to remove the store.
     fn restore(&mut self, id: &StoreId, change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>) -> Result<(), Corrupt> {
-        let slot = self.slots.entry(id.clone()).or_default();
+        let trim_limit = self.service(id).trim_limit;
+        let slot = self.slots.entry(id.clone()).or_insert_with(|| Box::new(Slot { trim_limit, ..Slot::default() }));
         let is_new = slot.version == 0;
         (slot.cache, slot.renewals, slot.needs_resume, slot.deferred_before) = (None, Renewals::default(), true, None);
         let result = change(&mut slot.store);

@@ -51,6 +51,13 @@ impl Harness {
         self.leader.set_allowances(Allowance { cache_bytes, ..Allowance::UNLIMITED }, BTreeMap::new(), 0);
     }
 
+    /// Sets the server's budget for a service that serves snapshots.
+    #[doc(hidden)]
+    pub fn limit_transactions(&mut self, budget: crate::limits::TransientBudget) {
+        self.leader.set_transient_budgets(budget, None);
+        self.settle();
+    }
+
     /// Runs space-separated arguments, where `""` is an empty one. Returns the reply as [`Value`] displays it, or `CODE message`.
     pub fn run(&mut self, line: &str) -> String {
         display(self.call(&split(line)))

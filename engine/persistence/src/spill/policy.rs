@@ -157,6 +157,11 @@ impl SharedSpill {
         self.0.get().is_some_and(|shared| shared.has_relief())
     }
 
+    /// The size of the cold data, and its limit. Unlike [`SharedSpill::report`], it takes no lock.
+    pub fn live_bytes(&self) -> (u64, u64) {
+        self.0.get().map_or((0, 0), |shared| (shared.space.live_bytes(), shared.space.live_bytes_max()))
+    }
+
     /// Adds cold data and its limit to the memory in use and `maxmemory`.
     pub fn add_to(&self, (used_bytes, bytes_max): (u64, u64)) -> (u64, u64) {
         self.report().map_or((used_bytes, bytes_max), |report| (used_bytes + report.logs.live_bytes, bytes_max + report.live_bytes_max))

@@ -92,7 +92,12 @@ impl SpillSpace {
     /// Publishes a log's live bytes, and returns those of the others.
     pub(super) fn exchange_live_bytes(&self, core: usize, live_bytes: u64) -> u64 {
         self.accounts[core].live_bytes.store(live_bytes, Relaxed);
-        self.accounts.iter().map(|account| account.live_bytes.load(Relaxed)).sum::<u64>() - live_bytes
+        self.live_bytes() - live_bytes
+    }
+
+    /// The live bytes of all logs, as last published.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.accounts.iter().map(|account| account.live_bytes.load(Relaxed)).sum()
     }
 
     /// Publishes whether a log is about to free space.

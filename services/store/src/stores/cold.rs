@@ -104,6 +104,10 @@ impl Stores {
         let Some(slot) = self.slots.get_mut(id) else { return };
         slot.store.tables.iter_mut().for_each(|table| table.settle(self.cold.keeps_loaded));
         let saved_bytes = slot.store.tables.iter().map(Tree::saved_bytes).sum();
+        // Transient memory is uncharged only while it is resident.
+        if slot.trim_limit.is_some() {
+            self.accounts.measure(id, slot);
+        }
         self.cold.saved_bytes = self.cold.saved_bytes + saved_bytes - std::mem::replace(&mut slot.saved_bytes, saved_bytes);
     }
 }

@@ -1,14 +1,17 @@
 //! Keeps history and timers within the memory that the engine allows them.
 //!
-//! Two kinds of memory are *uncharged*: they cause no eviction and no `OOM` error.
+//! Three kinds of memory are *uncharged*: they cause no eviction and no `OOM` error.
 //!
 //! - History that automatic compaction may discard. It is compacted instead, once it exceeds its [`Allowance`].
 //! - The *overdraft*: what timers have added beyond free memory. A timer that would exceed its allowance is deferred.
+//! - The [transient](super::transient) memory of transactions.
 //!
 //! None of this state is logged. Only a leader acts on it, through the ordinary `Compact` and `Purge` operations.
 
+use super::transient::{Headroom, TransientBudget, TransientUsage};
 use super::{PURGE_SLICE_BYTES, Slot, StoreId, Stores};
 use crate::mvcc::Table;
+use crate::service::TrimLimit;
 use crate::{Revision, Store};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +31,8 @@ pub struct Allowance {
     pub free_bytes: usize,
     /// The unlogged state of each store; see [`crate::Context::cache_bytes_max`].
     pub cache_bytes: usize,
+    /// Follows from [`Stores::set_transient_budgets`].
+    pub(crate) headroom: Headroom,
 }
 
 impl Allowance {
@@ -36,7 +41,7 @@ impl Allowance {
 
     /// The first three fields, in order. Caches are not limited.
     pub const fn new(history_bytes: usize, timer_bytes: usize, free_bytes: usize) -> Allowance {
-        Allowance { history_bytes, timer_bytes, free_bytes, cache_bytes: usize::MAX }
+        Allowance { history_bytes, timer_bytes, free_bytes, cache_bytes: usize::MAX, headroom: Headroom::UNLIMITED }
     }
 }
 
@@ -51,6 +56,7 @@ pub struct StoreUsage {
     pub history_bytes: usize,
     /// What timers have added beyond free memory.
     pub overdraft_bytes: usize,
+    transient: TransientUsage,
 }
 
 impl StoreUsage {
@@ -62,6 +68,7 @@ impl StoreUsage {
         self.bytes = self.bytes + new.bytes - old.bytes;
         self.history_bytes = self.history_bytes + new.history_bytes - old.history_bytes;
         self.overdraft_bytes = self.overdraft_bytes + new.overdraft_bytes - old.overdraft_bytes;
+        self.transient = self.transient + new.transient - old.transient;
     }
 }
 
@@ -75,6 +82,11 @@ pub(super) struct Accounts {
     namespaces: BTreeMap<u16, Allowance>,
     /// History beyond this is charged to the server after all, in case compaction falls behind.
     uncharged_history_bytes_max: usize,
+    server_budget: TransientBudget,
+    /// In any other namespace, transient memory counts toward the quota.
+    namespace_budget: Option<(u16, TransientBudget)>,
+    /// See [`Stores::uncharged_bytes`], which eviction calls for each victim.
+    uncharged_bytes: usize,
     /// The stores whose history was compacted for lack of memory, until the engine takes them.
     pub(super) trimmed: BTreeSet<StoreId>,
 }
@@ -82,7 +94,18 @@ pub(super) struct Accounts {
 impl Default for Accounts {
     fn default() -> Accounts {
         let (total, by_db, tracked, namespaces, trimmed) = Default::default();
-        Accounts { total, by_db, tracked, shard: Allowance::UNLIMITED, namespaces, uncharged_history_bytes_max: 0, trimmed }
+        Accounts {
+            total,
+            by_db,
+            tracked,
+            shard: Allowance::UNLIMITED,
+            namespaces,
+            uncharged_history_bytes_max: 0,
+            server_budget: TransientBudget::UNLIMITED,
+            namespace_budget: None,
+            uncharged_bytes: 0,
+            trimmed,
+        }
     }
 }
 
@@ -94,7 +117,23 @@ impl Accounts {
             timer_bytes: own.timer_bytes.min(self.shard.timer_bytes),
             free_bytes: own.free_bytes.min(self.shard.free_bytes),
             cache_bytes: own.cache_bytes.min(self.shard.cache_bytes),
+            headroom: self.headroom(db),
         }
+    }
+
+    fn headroom(&self, db: u16) -> Headroom {
+        let of_server = Headroom::UNLIMITED.within(&self.server_budget, self.total.transient);
+        self.budget_of(db).map_or(of_server, |(budget, usage)| of_server.within(budget, usage))
+    }
+
+    fn budget_of(&self, db: u16) -> Option<(&TransientBudget, TransientUsage)> {
+        let (_, budget) = self.namespace_budget.as_ref().filter(|(own, _)| *own == db)?;
+        Some((budget, self.by_db.get(&db)?.transient))
+    }
+
+    fn update_uncharged_bytes(&mut self) {
+        let history_bytes = self.total.history_bytes.min(self.uncharged_history_bytes_max);
+        self.uncharged_bytes = history_bytes + self.total.overdraft_bytes + self.server_budget.uncharged_by_server(self.total.transient);
     }
 
     fn spend(&mut self, db: u16, bytes: usize, field: fn(&mut Allowance) -> &mut usize) {
@@ -105,7 +144,9 @@ impl Accounts {
 
     /// Measures a store that has changed. Whatever it has freed repays its overdraft first.
     pub(super) fn measure(&mut self, id: &StoreId, slot: &mut Slot) {
-        let mut usage = StoreUsage { bytes: slot.store.stats().bytes, history_bytes: slot.store.compactable_bytes(), overdraft_bytes: 0 };
+        let transient = if slot.trim_limit.is_some() { TransientUsage::of(&slot.store) } else { TransientUsage::default() };
+        let mut usage =
+            StoreUsage { bytes: slot.store.stats().bytes, history_bytes: slot.store.compactable_bytes(), overdraft_bytes: 0, transient };
         usage.overdraft_bytes = slot.usage.overdraft_bytes.saturating_sub(slot.usage.live_bytes().saturating_sub(usage.live_bytes()));
         slot.deferred_before.take_if(|position| slot.store.table(Table::Schedule).rank(position) == 0);
         self.record(id, slot, usage);
@@ -115,7 +156,9 @@ impl Accounts {
         let old = std::mem::replace(&mut slot.usage, usage);
         self.total.replace_part(old, usage);
         self.by_db.entry(id.db).or_default().replace_part(old, usage);
-        let is_tracked = usage.history_bytes + usage.overdraft_bytes > 0 || (usage.bytes > 0 && slot.deferred_before.is_some());
+        self.update_uncharged_bytes();
+        let has_uncharged = usage.history_bytes + usage.overdraft_bytes > 0 || usage.transient != TransientUsage::default();
+        let is_tracked = has_uncharged || (usage.bytes > 0 && slot.deferred_before.is_some());
         if std::mem::replace(&mut slot.is_tracked, is_tracked) != is_tracked {
             if is_tracked {
                 self.tracked.insert(id.clone())
@@ -134,25 +177,43 @@ impl Slot {
 
     /// When the store next has background work.
     pub(super) fn next_work(&self, allowance: Allowance) -> Option<u64> {
-        if self.needs_resume || self.store.has_excess_history(allowance) {
+        if self.needs_resume || self.has_excess_history(allowance) {
             return Some(0);
         }
         self.next_deadline(allowance).map(|(at, _)| at).into_iter().chain(self.store.compaction_due()).min()
     }
+
+    pub(super) fn has_excess_history(&self, allowance: Allowance) -> bool {
+        self.store.excess_history(allowance, self.trim_limit).is_some()
+    }
+}
+
+/// History that exceeds its allowance, and of which some can be compacted.
+struct Excess {
+    bytes_to_free: usize,
+    revision_max: Revision,
 }
 
 impl Store {
-    /// Whether the history exceeds its allowance. The changes of the newest revision cannot be discarded.
-    pub(super) fn has_excess_history(&self, allowance: Allowance) -> bool {
-        self.compactable_bytes() > allowance.history_bytes && self.compacted() < self.revision()
+    fn excess_history(&self, allowance: Allowance, trim_limit: Option<TrimLimit>) -> Option<Excess> {
+        let (bytes, bytes_max) = match trim_limit {
+            Some(_) => (self.history_bytes(), allowance.headroom.history_bytes_max),
+            None => (self.compactable_bytes(), allowance.history_bytes),
+        };
+        if bytes <= bytes_max {
+            return None;
+        }
+        // The changes of the newest revision cannot be discarded.
+        let revision_max = trim_limit.map_or(self.revision(), |limit| limit(self));
+        let bytes_to_free = bytes - bytes_max + bytes_max / HISTORY_SLACK_DIVISOR;
+        (self.compacted() < revision_max).then_some(Excess { bytes_to_free, revision_max })
     }
 
     /// The revision to compact to next, if the history exceeds its allowance and no earlier compaction is still being purged.
-    pub(super) fn revision_to_trim(&self, allowance: Allowance) -> Option<Revision> {
-        (self.has_excess_history(allowance) && !self.has_garbage()).then(|| {
-            let excess = self.compactable_bytes() - allowance.history_bytes + allowance.history_bytes / HISTORY_SLACK_DIVISOR;
-            self.revision_that_frees(excess.min(PURGE_SLICE_BYTES as usize))
-        })
+    pub(super) fn revision_to_trim(&self, allowance: Allowance, trim_limit: Option<TrimLimit>) -> Option<Revision> {
+        let excess = self.excess_history(allowance, trim_limit).filter(|_| !self.has_garbage())?;
+        let revision = self.revision_that_frees(excess.bytes_to_free.min(PURGE_SLICE_BYTES as usize));
+        Some(revision.min(excess.revision_max))
     }
 }
 
@@ -162,6 +223,7 @@ impl Stores {
     pub fn set_allowances(&mut self, shard: Allowance, namespaces: BTreeMap<u16, Allowance>, uncharged_history_bytes_max: usize) {
         let accounts = &mut self.accounts;
         (accounts.shard, accounts.namespaces, accounts.uncharged_history_bytes_max) = (shard, namespaces, uncharged_history_bytes_max);
+        accounts.update_uncharged_bytes();
         for id in accounts.tracked.clone() {
             let slot = self.slots.get_mut(&id).expect("removed stores are not tracked");
             let charged = slot.usage.overdraft_bytes.min(self.accounts.allowance(id.db).free_bytes);
@@ -171,17 +233,41 @@ impl Stores {
         }
     }
 
+    /// Replaces the budgets of the services that serve snapshots: the server's, and that of one namespace.
+    #[doc(hidden)]
+    pub fn set_transient_budgets(&mut self, server: TransientBudget, namespace: Option<(u16, TransientBudget)>) {
+        self.accounts.server_budget = server;
+        self.accounts.namespace_budget = namespace;
+        self.accounts.update_uncharged_bytes();
+        let affected: Vec<_> = self.accounts.tracked.iter().filter(|id| self.slots[*id].trim_limit.is_some()).cloned().collect();
+        affected.iter().for_each(|id| self.reschedule(id, false));
+    }
+
+    /// The database and usage of each store of those services.
+    #[doc(hidden)]
+    pub fn transient_usage(&self) -> impl Iterator<Item = (u16, TransientUsage)> {
+        let slots = self.accounts.tracked.iter().map(|id| (id.db, &self.slots[id]));
+        slots.filter(|(_, slot)| slot.trim_limit.is_some()).map(|(db, slot)| (db, slot.usage.transient))
+    }
+
+    /// Their part of [`Stores::uncharged_bytes`].
+    #[doc(hidden)]
+    pub fn uncharged_transient_bytes(&self) -> usize {
+        self.accounts.server_budget.uncharged_by_server(self.accounts.total.transient)
+    }
+
     /// The part of [`Stores::bytes`] that does not count toward the server's limit.
     #[doc(hidden)]
     pub fn uncharged_bytes(&self) -> usize {
-        let total = self.accounts.total;
-        total.history_bytes.min(self.accounts.uncharged_history_bytes_max) + total.overdraft_bytes
+        self.accounts.uncharged_bytes
     }
 
     /// The part of [`Stores::bytes_of`] that counts toward the namespace's quota.
     #[doc(hidden)]
     pub fn charged_bytes_of(&self, db: u16) -> usize {
-        self.accounts.by_db.get(&db).map_or(0, |usage| usage.live_bytes() - usage.overdraft_bytes)
+        let Some(usage) = self.accounts.by_db.get(&db) else { return 0 };
+        let transient_bytes = self.accounts.budget_of(db).map_or(0, |(budget, usage)| budget.uncharged_by_quota(usage));
+        usage.live_bytes() - usage.overdraft_bytes - transient_bytes
     }
 
     /// The database, usage and number of deferred timers of each store that has uncharged memory or deferred timers.
