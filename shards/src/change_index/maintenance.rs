@@ -86,7 +86,7 @@ impl Partition<'_> {
             backlog.expelled = backlog.expelled.max(progress.is_expelled.then_some(progress.epoch));
             backlog.copying += u64::from(!progress.acknowledged.is_copied());
             let Some(lag_ms) = self.lag_ms(consumer, &progress) else { continue };
-            backlog.changes += self.count_after(progress.acknowledged.sequence) as u64;
+            backlog.changes += self.count_pending(progress.acknowledged.sequence) as u64;
             backlog.lag_ms = backlog.lag_ms.max(lag_ms);
             let limit_ms = self.definition.links.iter().find(|link| link.id == consumer).map(|link| link.expel_after_ms);
             if limit_ms.is_some_and(|limit_ms| lag_ms > limit_ms && self.now.saturating_sub(since_ms) > limit_ms.min(GRACE_MS)) {
@@ -96,16 +96,23 @@ impl Partition<'_> {
         }
         *budget -= self.expire_counters(*budget);
         *budget -= self.collect(*budget);
+        *budget -= self.collect_saved(*budget);
         *budget -= self.purge_counters(*budget);
-        has_work || *budget == 0 || self.count_after(0) > 0 || self.next_counter_expiry().is_some()
+        has_work || *budget == 0 || self.count_pending(0) > 0 || self.next_counter_expiry().is_some()
+    }
+
+    fn count_pending(&self, acknowledged: u64) -> usize {
+        self.count_saved_after(acknowledged) + self.count_after(acknowledged)
     }
 
     /// For how long a consumer has been behind. Rewriting a key moves its change, and must not reset this.
     fn lag_ms(&mut self, consumer: u64, progress: &Progress) -> Option<u64> {
         let (acknowledged, known) = (progress.acknowledged.sequence, self.state.waiting.remove(&consumer));
-        let (oldest, _) = self.changes_after(acknowledged).next().filter(|_| !progress.is_expelled)?;
+        let saved = self.saved_after(acknowledged).map(|saved| saved.sequence);
+        let changes = self.changes_after(acknowledged).map(|(change, _)| change.sequence);
+        let oldest = saved.chain(changes).next().filter(|_| !progress.is_expelled)?;
         // A consumer's ID is its creation time, and older changes may wait for another consumer.
-        let since_ms = (oldest.sequence >> TICK_BITS).max(consumer).max(progress.epoch).min(self.now);
+        let since_ms = (oldest >> TICK_BITS).max(consumer).max(progress.epoch).min(self.now);
         let waiting = known.filter(|(sequence, _)| *sequence == acknowledged).unwrap_or((acknowledged, since_ms));
         self.state.waiting.insert(consumer, waiting);
         Some(self.now.saturating_sub(waiting.1))

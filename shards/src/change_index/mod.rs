@@ -11,6 +11,7 @@ mod maintenance;
 mod page;
 mod partition;
 mod rules;
+mod saved;
 mod sink;
 #[cfg(test)]
 mod tests;

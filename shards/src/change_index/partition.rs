@@ -10,6 +10,8 @@ use store::{Editor, Store};
 // The first bytes of the rows' keys. Changes sort last, so that a new one is appended.
 pub(super) const COUNTER: u8 = b'c';
 pub(super) const COUNTER_DUE: u8 = b'd';
+pub(super) const SAVED_ENTRY: u8 = b'e';
+pub(super) const SAVED_KEY: u8 = b'f';
 const HEADER: &[u8] = b"h";
 const DEFINITION: &[u8] = b"n";
 const PROGRESS: u8 = b'p';
@@ -114,7 +116,7 @@ pub(super) fn row_key(kind: u8, number: u64) -> [u8; 9] {
     key
 }
 
-fn number_of(row_key: &[u8]) -> Option<u64> {
+pub(super) fn number_of(row_key: &[u8]) -> Option<u64> {
     row_key.last_chunk().copied().map(u64::from_be_bytes)
 }
 
@@ -183,7 +185,7 @@ impl<'a> Partition<'a> {
         (namespace, index)
     }
 
-    fn tick(&mut self) -> u64 {
+    pub(super) fn tick(&mut self) -> u64 {
         self.state.clock = (self.state.clock + 1).max(self.now << TICK_BITS);
         self.state.clock
     }
@@ -199,12 +201,26 @@ impl<'a> Partition<'a> {
         if std::mem::replace(&mut self.state.version, self.definition.version) == self.definition.version {
             return;
         }
+        let remains = |id: u64| self.definition.consumers().any(|consumer| consumer == id);
+        if stored_definition(&self.rows).is_some_and(|stored| stored.origin != self.definition.origin && !stored.consumers().any(remains)) {
+            // Maintenance has not freed the old index yet. If the namespace was flushed since, a new link would send its rows as deletes.
+            self.discard_changes();
+        }
         self.rows.set(DEFINITION, Some(&self.definition.encode()));
         self.store_header();
         self.state.waiting.retain(|id, _| self.definition.consumers().any(|consumer| consumer == *id));
         for (id, _) in self.state.progress.extract_if(.., |id, _| self.definition.consumers().all(|consumer| consumer != *id)) {
             self.rows.set(&row_key(PROGRESS, id), None);
         }
+    }
+
+    pub(super) fn discard_changes(&mut self) {
+        if self.count_after(0) > 0 {
+            self.rows.delete_range(&[CHANGE], &row_key(CHANGE, u64::MAX));
+        }
+        self.state.keys.clear();
+        // The last change may have been the only record of the clock.
+        self.store_header();
     }
 
     pub(super) fn progress(&self, consumer: u64) -> Progress {
@@ -279,6 +295,7 @@ impl<'a> Partition<'a> {
 
     /// Records a client's write or delete.
     pub(super) fn record_write(&mut self, key: &[u8]) {
+        self.store_definition();
         let key = self.shard.key(key);
         if self.definition.is_counter(key.bytes) {
             self.update_counter(&key, None);

@@ -43,6 +43,11 @@ impl SinkCursor {
         Some(SinkCursor(words))
     }
 
+    /// The ID of the sink that issued a cursor.
+    pub fn issuer(bytes: &[u8]) -> Option<u64> {
+        bytes.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         self.0.iter().flat_map(|word| word.to_le_bytes()).collect()
     }
@@ -81,14 +86,21 @@ impl Shard {
         let definition = self.change_definitions().get(&db)?.clone();
         let sink = definition.sinks.iter().find(|sink| cursor.starts_with(&sink.id.to_le_bytes()))?;
         let (cursor, mut page, mut cost) = (SinkCursor::decode(cursor, sink)?, SinkPage::default(), 0);
+        self.without_access(|shard| {
+            for id in partitions_from(now as usize % PARTITIONS).filter(|id| is_served(*id)) {
+                shard.with_index(db, id, now, |partition| partition.read_sink(sink, cursor.position(id), &mut page, &mut cost));
+            }
+        });
+        Some(page)
+    }
+
+    /// Reads keys without affecting the statistics or the order of eviction.
+    pub(super) fn without_access(&mut self, read: impl FnOnce(&mut Shard)) {
         let counts = self.pause_lookup_counts();
         self.set_no_touch(true);
-        for id in partitions_from(now as usize % PARTITIONS).filter(|id| is_served(*id)) {
-            self.with_index(db, id, now, |partition| partition.read_sink(sink, cursor.position(id), &mut page, &mut cost));
-        }
+        read(self);
         self.set_no_touch(false);
         self.resume_lookup_counts(counts);
-        Some(page)
     }
 }
 
@@ -98,16 +110,32 @@ impl Partition<'_> {
         let (known, flushed_at, mut to) = (self.progress(sink.id).acknowledged, self.state.flushed_at, self.resume(given));
         if !(known.sequence.max(1)..=self.state.clock).contains(&given.sequence) {
             // The sink is new, or one side has lost data.
-            to = Position { sequence: known.sequence.max(flushed_at).max(1), copy: 0 };
+            to = Position { sequence: known.sequence.max(1), copy: 0 };
         } else if given != known {
             self.set_progress(sink.id, Progress { acknowledged: given, stable: given.sequence, ..Progress::default() });
             self.collect(COLLECTED_MAX);
+            self.collect_saved(COLLECTED_MAX);
             self.note_event();
         }
+        page.served += 1;
+        // A page's flushes precede its entries, so what was saved before a flush needs an earlier page.
+        if self.read_saved(sink, &mut to, page, *cost) {
+            return page.positions.push((self.id.0, to.sequence, to.copy));
+        }
+        to.sequence = to.sequence.max(flushed_at);
         if (1..flushed_at).contains(&given.sequence) {
-            to = Position { sequence: to.sequence.max(flushed_at), copy: 0 };
+            to.copy = 0;
             page.flushed.push(self.id.0);
         }
+        let has_later_saved = self.saved_after(to.sequence).next().is_some();
+        if !has_later_saved {
+            self.read_keys(sink, &mut to, page, cost);
+        }
+        page.positions.push((self.id.0, to.sequence, to.copy));
+    }
+
+    /// Reads the changes, and then continues the copy.
+    fn read_keys(&mut self, sink: &Sink, to: &mut Position, page: &mut SinkPage, cost: &mut usize) {
         loop {
             let change = self.changes_after(to.sequence).next();
             let is_complete = change.is_none() && to.is_copied();
@@ -116,7 +144,7 @@ impl Partition<'_> {
                 break;
             }
             to.sequence = change.map_or(to.sequence, |(change, _)| change.sequence);
-            let keys = change.map_or_else(|| self.copy_next(&mut to), |(_, key)| vec![key.into()]);
+            let keys = change.map_or_else(|| self.copy_next(to), |(_, key)| vec![key.into()]);
             *cost += 16 * (1 + keys.len());
             for key in keys.iter().filter(|key| key.starts_with(&sink.prefix)) {
                 let key = self.shard.key(key);
@@ -125,13 +153,31 @@ impl Partition<'_> {
                 self.write_entry(key, Reply::new(&mut page.entries, Proto::Resp2));
             }
         }
-        page.served += 1;
-        page.positions.push((self.id.0, to.sequence, to.copy));
+    }
+
+    /// Returns whether the sink had saved entries left to read.
+    fn read_saved(&self, sink: &Sink, to: &mut Position, page: &mut SinkPage, cost: usize) -> bool {
+        let mut has_any = false;
+        // Entries can also follow the last flush, if a later one has failed. The sink must learn of the flush before it passes it.
+        let flushed_at = self.state.flushed_at;
+        let end = if to.sequence < flushed_at { flushed_at } else { u64::MAX };
+        for saved in self.saved_after(to.sequence).take_while(|saved| saved.sequence < end) {
+            if saved.is_for(sink) {
+                has_any = true;
+                if cost + page.entries.len() >= REPLY_BYTES {
+                    break;
+                }
+                page.count += 1;
+                self.write_saved(&saved, &mut page.entries);
+            }
+            to.sequence = saved.sequence;
+        }
+        has_any
     }
 
     /// Writes `[key]` for a deleted key, and otherwise `[key, type, expiry time, is DUMP payload, value]`. If that time is the last
     /// field's, the key's own follows.
-    fn write_entry(&mut self, key: Key<'_>, mut reply: Reply<'_>) {
+    pub(super) fn write_entry(&mut self, key: Key<'_>, mut reply: Reply<'_>) {
         let (db, now) = (self.db, self.now);
         let found = self.shard.peek_metadata(db, &key, now).zip(self.shard.type_name(db, &key, now));
         let own_expiry = found.as_ref().filter(|(found, _)| found.ends_at != found.deadline).map(|(found, _)| found.deadline);

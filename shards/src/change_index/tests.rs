@@ -50,8 +50,11 @@ impl Region {
         });
         let reply = error.unwrap_or_else(|| {
             self.shard.begin_capture();
+            with_args(line, |args| self.shard.save_backlogs(command_of(args), args, DB, self.now));
             let reply = execute(&mut self.shard, line, self.now);
-            with_args(line, |args| self.shard.capture_databases(command_of(args), args, DB, self.now));
+            if !reply.starts_with(b"-") {
+                with_args(line, |args| self.shard.capture_databases(command_of(args), args, DB, self.now));
+            }
             self.shard.end_capture(self.now);
             reply
         });
@@ -74,7 +77,9 @@ impl Region {
     }
 
     fn changes(&mut self) -> usize {
-        self.shard.with_index(DB, PartitionId::of(Slot::of(b"t")), self.now, |partition| partition.count_after(0))
+        self.shard.with_index(DB, PartitionId::of(Slot::of(b"t")), self.now, |partition| {
+            partition.count_after(0) + partition.count_saved_after(0)
+        })
     }
 }
 
@@ -352,6 +357,26 @@ fn an_absent_region_is_expelled_and_rejoins_empty() {
 }
 
 #[test]
+fn a_region_that_rejoins_empty_at_once_sends_none_of_its_old_changes() {
+    for has_sink in [false, true] {
+        let mut world = pair();
+        world.regions[0].run("set {t}k kept");
+        world.settle();
+        let restored = &mut world.regions[1];
+        if has_sink {
+            Reader::new(restored, false);
+        }
+        restored.run("set {t}k drill");
+        restored.edit(|definition| (definition.links, definition.counters) = Default::default());
+        assert_eq!(restored.run("flushdb"), "+OK");
+        restored.edit(|definition| definition.counters.push(b"n".to_vec()));
+        world.link(0, 1);
+        world.settle();
+        assert_eq!(world.values("{t}k"), vec![Some("kept".into()); 2]);
+    }
+}
+
+#[test]
 fn the_index_is_freed_with_its_last_consumer_and_outlives_a_missing_definition() {
     let Region { shard, definition, now, .. } = &mut pair().regions[0];
     shard.define_changes(Some(&Definitions::new()), *now);
@@ -398,40 +423,76 @@ fn what_cannot_merge_is_refused_by_name() {
     }
 }
 
-#[test]
-fn a_sink_that_loses_replies_ends_equal() {
-    for seed in seeds() {
-        let (rng, mut region) = (&mut Rng::new(seed), Region::new(seed, START_MS));
-        (0..40).for_each(|key| drop(region.run(&format!("set {{t}}{key} old"))));
+/// A sink and its table.
+struct Reader {
+    cursor: SinkCursor,
+    deletes_on_flush: bool,
+    table: BTreeMap<String, String>,
+}
+
+impl Reader {
+    fn new(region: &mut Region, deletes_on_flush: bool) -> Reader {
         region.edit(|definition| definition.sinks.push(Sink { id: definition.version, name: "s".into(), prefix: b"{t}".to_vec() }));
-        let (mut cursor, mut table) = (SinkCursor::decode(b"", &region.definition.sinks[0]).unwrap(), BTreeMap::new());
-        for step in 0..340 {
-            let key = rng.below(40);
-            match if step < 300 { rng.below(100) } else { 99 } {
-                0 => drop(region.run(["flushdb", "swapdb 0 1"][rng.below(2)])),
-                1..5 => region.fail_over(),
-                5..25 => drop(region.run(&format!("del {{t}}{key}"))),
-                25..80 => drop(region.run(&format!("mset {{t}}{key} {step} other{{t}} 1"))),
-                80..88 => drop(region.shard.read_sink(DB, &cursor.encode(), &is_served, region.now)),
-                _ => {
-                    let page = region.shard.read_sink(DB, &cursor.encode(), &is_served, region.now).unwrap();
-                    table.retain(|_, _| page.flushed.is_empty());
-                    let mut input = &page.entries[..];
-                    while let Ok(Some((Value::Array(entry), length))) = Value::take(input) {
-                        match &entry[..] {
-                            [Value::Bulk(key), .., Value::Bulk(value)] => table.insert(key.clone(), value.clone()),
-                            [Value::Bulk(key)] => table.remove(key),
-                            other => panic!("{other:?}"),
-                        };
-                        input = &input[length..];
-                    }
-                    cursor.advance(&page);
+        let cursor = SinkCursor::decode(b"", region.definition.sinks.last().unwrap()).unwrap();
+        let mut reader = Reader { cursor, deletes_on_flush, table: BTreeMap::new() };
+        reader.read(region);
+        reader
+    }
+
+    fn read(&mut self, region: &mut Region) {
+        let page = region.shard.read_sink(DB, &self.cursor.encode(), &is_served, region.now).unwrap();
+        if self.deletes_on_flush && !page.flushed.is_empty() {
+            self.table.clear();
+        }
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let mut input = &page.entries[..];
+        while let Ok(Some((Value::Array(entry), length))) = Value::take(input) {
+            match &entry[..] {
+                [Value::Bulk(key), .., Value::Bulk(value)] => self.table.insert(text(key), text(value)),
+                [Value::Bulk(key)] => self.table.remove(&text(key)),
+                other => panic!("{other:?}"),
+            };
+            input = &input[length..];
+        }
+        self.cursor.advance(&page);
+    }
+}
+
+#[test]
+fn sinks_miss_no_write_despite_flushes_and_lost_replies() {
+    let keys = Vec::from_iter((0..40).map(|key| format!("{{t}}{key}")));
+    let live = |region: &Region| BTreeMap::from_iter(keys.iter().filter_map(|key| Some((key.clone(), region.get(key)?))));
+    for seed in seeds() {
+        let rng = &mut Rng::new(seed);
+        let mut region = Region::new(seed, START_MS);
+        keys.iter().for_each(|key| drop(region.run(&format!("set {key} old"))));
+        let mut readers = [true, false].map(|deletes_on_flush| Reader::new(&mut region, deletes_on_flush));
+        let mut last_values = BTreeMap::new();
+        for step in 0..300 {
+            let key = &keys[rng.below(keys.len())];
+            let reader = &mut readers[rng.below(2)];
+            match rng.below(100) {
+                0..4 => {
+                    last_values.extend(live(&region));
+                    region.run(["flushdb", "swapdb 0 1", "flushdb invalid"][rng.below(3)]);
                 }
+                4..8 => region.fail_over(),
+                8..25 => {
+                    region.run(&format!("del {key}"));
+                    last_values.remove(key);
+                }
+                25..75 => drop(region.run(&format!("mset {key} {step} other{{t}} 1"))),
+                75..82 => drop(region.shard.read_sink(DB, &reader.cursor.encode(), &is_served, region.now)),
+                _ => reader.read(&mut region),
             }
         }
-        let keys = (0..40).map(|key| format!("{{t}}{key}"));
-        let expected = keys.filter_map(|key| Some((key.clone().into_bytes(), region.get(&key)?.into_bytes()))).collect();
-        assert_eq!((table, region.changes()), (expected, 0), "seed {seed}");
+        let mut late = Reader::new(&mut region, false);
+        for reader in [&mut late].into_iter().chain(&mut readers) {
+            (0..40).for_each(|_| reader.read(&mut region));
+        }
+        last_values.extend(live(&region));
+        assert_eq!([&readers[0].table, &late.table], [&live(&region); 2], "seed {seed}");
+        assert_eq!((&readers[1].table, region.changes()), (&last_values, 0), "seed {seed}");
     }
 }
 

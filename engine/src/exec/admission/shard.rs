@@ -7,7 +7,7 @@ use base::slot_map::{CoreId, SlotMap};
 use shards::Slot;
 use shards::command::changes::other_db;
 use shards::command::properties::properties_of;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags};
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Spread};
 
 /// A command with one of these flags checks the memory limit.
 pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
@@ -99,6 +99,9 @@ impl Executor {
 
     #[inline(never)]
     fn quota_error(&mut self, demand: Demand<'_>, now: u64) -> Option<&'static [u8]> {
+        if let Some(error) = self.sink_error(demand, now) {
+            return Some(error);
+        }
         match demand {
             Demand::Command(_, command) if !command.flags.has(Flags::WRITE) => None,
             Demand::Command(job, command) if !self.granted => self.namespace_error(command, job.args, job.db, now),
@@ -120,6 +123,19 @@ impl Executor {
                     .or_else(|| self.key_reserve_error(request, core, |key| owns(owner, key), now))
             }
             Demand::Command(..) | Demand::Memory => None,
+        }
+    }
+
+    /// Whether a flush or swap would lose what a sink has yet to read.
+    fn sink_error(&mut self, demand: Demand<'_>, now: u64) -> Option<&'static [u8]> {
+        match demand {
+            Demand::Command(job, command) if command.spread == Spread::Everywhere => {
+                self.shard.backlog_refusal(command, job.args, job.db, now)
+            }
+            Demand::Part { requests, .. } if self.shard.tracks_changes() => {
+                requests.iter().find_map(|request| self.shard.backlog_refusal(command_of(request), request.args(), request.db, now))
+            }
+            _ => None,
         }
     }
 

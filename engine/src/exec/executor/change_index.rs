@@ -22,6 +22,9 @@ impl Executor {
     ) {
         self.indexed(job.now, |executor| {
             let from = out.len();
+            if command.spread == Spread::Everywhere {
+                executor.shard.save_backlogs(command, job.args, job.db, job.now);
+            }
             executor.perform(job, command, handler, out);
             if command.spread == Spread::Everywhere && !out[from..].starts_with(b"-") {
                 executor.shard.capture_databases(command, job.args, job.db, job.now);

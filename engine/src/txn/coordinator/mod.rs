@@ -129,9 +129,10 @@ impl<K: Kernel> Core<K> {
         let (room, write, patient) = (transaction.may_need_memory(), transaction.writes(), self.blocked.has_attempted(handle));
         for (core, extent) in scopes {
             let look = match strategy {
-                Strategy::Split(_) => ReadKind::Admission(handle.conn, transaction.clone()),
+                // Only a sink's backlog makes a shard examine a flush or swap.
+                Strategy::Broadcast(_) if self.regions.definitions().is_empty() => ReadKind::Nothing,
+                Strategy::Split(_) | Strategy::Broadcast(_) => ReadKind::Admission(handle.conn, transaction.clone()),
                 Strategy::Dependent => ReadKind::Excerpts(handle.conn, transaction.clone()),
-                Strategy::Broadcast(_) => ReadKind::Nothing,
                 Strategy::Transfer(_) => ReadKind::Loan(transaction.clone()),
             };
             let adds = |request: &Request| adds_to(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), extent.keys());

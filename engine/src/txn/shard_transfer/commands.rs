@@ -63,6 +63,12 @@ impl<K: Kernel> Runner<'_, K> {
     fn run_on_shards(&mut self, request: &Request, rank: u64, shards: &mut [CoreShard], now: u64, out: &mut Vec<u8>) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
+            // One shard's refusal must not come after another has been flushed.
+            let refusal = shards.iter_mut().find_map(|(_, each)| each.shard().backlog_refusal(command, request.args(), request.db, now));
+            if let Some(error) = refusal {
+                self.executor.count_rejection(request.command, error);
+                return out.extend_from_slice(error);
+            }
             return self.run_on_all(request, shards, now, out);
         }
         let slots = self.placement;
