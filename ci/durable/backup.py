@@ -421,10 +421,11 @@ def check_histories(story, marks, target, extra):
     before = story.objects.size()
     said = story.corewheel("backup", "prune", "--from", story.store, "--keep", "1")
     after = story.objects.size()
-    story.report.row("prune frees what nobody needs", f"{said.count('deleted')} backups, {before} to {after} bytes", "4 backups",
-                     said.count("deleted") == 4 and after < before)
+    story.report.row("prune frees what nobody needs", f"{said.count('deleted')} backups, {before} to {after} bytes", "3 backups",
+                     said.count("deleted") == 3 and after < before)
     story.corewheel("backup", "verify", "--from", story.store)
-    story.judge("what stays is whole", story.restore(), 2, at, at, mark=b"another history")
+    story.judge("what stays is whole", story.restore("--backup", other), 2, at, at, mark=b"another history")
+    story.judge("and so is the original's newest", story.restore("--node", story.catalog(extra)["node"]), 2, until, until, mark=b"after")
 
 
 def trouble_on_the_way(story, relay):

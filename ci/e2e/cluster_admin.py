@@ -156,6 +156,7 @@ def forced_recovery() -> None:
         run(f"{recover} --confirm {before['id']}")
         assert cluster.call("GET", "k") == b"v" and cluster.call("SET", "k", "new") == b"OK"
         assert survivor.status()["cluster_id"] != before["cluster_id"]
+        assert cluster.call("KV.PUT", "k", "v")[0] > 10**15, "a lost write may have had any lower revision"
 
         stale.start()
         wait_for("a refusal that names the cluster ID", lambda: "cluster ID" in (member(stale, survivor).get("error") or ""))

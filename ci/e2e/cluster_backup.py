@@ -63,12 +63,12 @@ def restore(store: Path, folder: Path, *flags: str) -> subprocess.CompletedProce
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-def restored_lengths(store: Path, *flags: str) -> list[int]:
+def restored_lengths(store: Path, *flags: str, backs_up: bool = False) -> list[int]:
     """Starts the restored cluster, and checks that each chain is a prefix whose every key is in one group."""
     with tempfile.TemporaryDirectory() as folder:
         done = restore(store, Path(folder), *flags)
         assert done.returncode == 0 and sorted(os.listdir(folder)) == ["g1", "main"], done
-        copy = ShardedCluster(COREWHEEL, nodes=1)
+        copy = ShardedCluster(COREWHEEL, nodes=1, flags=["--backup-to", str(store)] if backs_up else [])
         other = copy.create_group("g1")
         copy.first.nodes[0].dir, other.nodes[0].dir = Path(folder, "main"), Path(folder, "g1")
         with copy:
@@ -79,6 +79,8 @@ def restored_lengths(store: Path, *flags: str) -> list[int]:
             expected = [link(chain, position) for chain in range(CHAINS) for position in range(lengths[chain])]
             assert sorted(keys) == sorted(expected), f"missing {set(expected) - set(keys)}; lengths {lengths}"
             assert all(copy.call("EXISTS", key) for key in keys[:: len(keys) // 10])
+            if backs_up:
+                back_up(copy)
     return lengths
 
 
@@ -187,7 +189,13 @@ def main() -> None:
         # A manifest from before restore points.
         manifest = store / "cluster" / f"{last}.json"
         manifest.write_text(json.dumps({"version": 1, "groups": json.loads(manifest.read_text())["groups"]}))
-        assert restored_lengths(store) == lengths
+        assert restored_lengths(store, backs_up=True) == lengths
+
+        # The restored cluster's backup neither displaces the original's nor passes as it.
+        subprocess.run([COREWHEEL, "backup", "prune", "--from", store, "--keep", "1"], capture_output=True, check=True)
+        assert f"--backup: {last} (the original)" in restore(store, Path(folder, "refused")).stderr
+        assert "choose with --node" in restore(store, Path(folder, "refused"), "--to-time", str(now_ms())).stderr
+        assert restore(store, Path(folder, "original"), "--backup", last).returncode == 0
     print("ok")
 
 

@@ -140,7 +140,7 @@ def crash_and_backup(root: Path) -> None:
         tool("backup", "create", "--dir", root / "data", "--to", root / "backups")
         target.kill()
     tool("check", root / "data")
-    tool("restore", "--from", root / "backups", "--dir", root / "restored")
+    tool("restore", "--from", root / "backups", "--dir", root / "restored", "--keep-counters")
     for name, cores in (("data", 2), ("restored", 1)):
         with server("--dir", root / name, cores=cores) as target, connect(target) as client:
             assert contents(client) == expected
@@ -156,6 +156,7 @@ def repair_skips_a_damaged_revision(root: Path) -> None:
     tool("repair", "--skip", root)
     with server("--dir", root) as target, connect(target) as client:
         assert call(client, "KV.RANGE a TO z")[3] == [[b"a", b"1", 2, 2, 1, 0], [b"c", b"3", 4, 4, 1, 0]]
+        assert client.call("KV.WATCH", "", "PREFIX", "FROM", 3).startswith("COMPACTED")
 
 
 def hot_restart(root: Path) -> None:

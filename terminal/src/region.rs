@@ -18,7 +18,7 @@ const EXAMPLES: &str = "Examples:
   corewheel region unlink us-east --namespace sessions
 
 Connect to any node, and run `link` in both clusters. They need the same peer secret or peer CA.
-Exit status: 0 success, 1 refused or a link is expelled, 2 usage error, 6 connection failed.";
+Exit status: 0 success, 1 refused, expelled or suspended, 2 usage error, 6 connection failed.";
 
 /// Link a namespace with clusters in other regions, so that all of them accept writes.
 #[derive(Args)]
@@ -32,6 +32,14 @@ pub struct RegionOptions {
 enum Action {
     /// Exchange a namespace's keys with another cluster, or change the link to it
     Link(LinkOptions),
+    /// Resume the suspended links and sinks of a data directory that was moved. After a restore, rejoin empty instead
+    Resume {
+        /// Confirm that the original has stopped for good, and that this data lacks none of its writes
+        #[arg(long, required = true)]
+        nothing_lost: bool,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Show each link's state, lag and conflicts
     Status {
         /// Output format
@@ -80,6 +88,11 @@ struct Common {
 pub fn run(options: RegionOptions) -> ExitCode {
     ended(match options.action {
         Action::Link(options) => link(&options),
+        Action::Resume { common, .. } => common.connect().and_then(|(mut server, _)| {
+            ask(&mut server, &["RESUME", "NOTHING-LOST"])?;
+            println!("Resumed the namespace's links and sinks.");
+            Ok(0)
+        }),
         Action::Status { output, common } => status(&common, output),
         Action::Unlink { region, common } => common.connect().and_then(|(mut server, _)| {
             server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
@@ -147,7 +160,9 @@ fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
         Output::Json => println!("{report:#}"),
     }
     let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
-    Ok(if links.any(|link| link["state"] == "expelled") { EXIT_WRONG } else { 0 })
+    let mut sinks = items(&report).iter().flat_map(|namespace| items(&namespace["sinks"]));
+    let has_stopped_link = links.any(|link| link["state"] == "expelled" || link["state"] == "suspended");
+    Ok(if has_stopped_link || sinks.any(|sink| sink["error"].is_string()) { EXIT_WRONG } else { 0 })
 }
 
 fn describe(namespace: &Value) -> String {
@@ -169,6 +184,9 @@ fn describe(namespace: &Value) -> String {
         let oversized = (link["oversized"] != 0).then(|| format!("{} values above 64 MiB were not sent", link["oversized"]));
         let problems = link["error"].as_str().map(str::to_owned).into_iter().chain(oversized);
         text.extend(problems.map(|problem| format!("Problem with {}: {problem}\n", cell(&link["region"]))));
+    }
+    for sink in sinks {
+        text.extend(sink["error"].as_str().map(|problem| format!("Sink {} is suspended: {problem}\n", cell(&sink["name"]))));
     }
     text
 }

@@ -13,6 +13,7 @@ extern crate client;
 pub mod backup;
 pub mod discovery;
 pub mod export;
+mod fork;
 pub mod import;
 pub mod integrity;
 mod partial;

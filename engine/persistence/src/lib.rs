@@ -21,4 +21,5 @@ pub mod server;
 pub mod snapshot;
 pub mod spill;
 pub mod task;
+pub mod timeline;
 pub mod wal;

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct RestorePoint {
     /// Each group's name and marker. The first group comes first.
     pub markers: Vec<(String, Marker)>,
+    /// When the cluster last [forked](crate::timeline), which tells a restored cluster's points from its original's.
+    #[serde(default)]
+    pub forked_ms: u64,
 }
 
 impl RestorePoint {

@@ -21,6 +21,7 @@ pub use worker::{Context, Host, Worker};
 use futures_util::future::select;
 use persistence::records::cluster_map::View;
 use replication::{GroupId, Handle, Network};
+use shards::Db;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// The map of a sharded cluster.
     fn view(&self) -> Option<Arc<View>>;
+
+    /// Whether a link or sink predates the last [fork](persistence::timeline).
+    fn is_suspended(&self, db: Db, id: u64) -> bool;
 
     fn reports(&self) -> &status::Reports;
 

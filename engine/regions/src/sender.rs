@@ -1,7 +1,7 @@
 //! Sends one core's pages to one region.
 
 use crate::protocol::{Batch, Hello, Request, VERSION, Welcome, from_json, to_json};
-use crate::status::Report;
+use crate::status::{LINK_SUSPENDED, Report};
 use crate::{Node, race, within};
 use replication::{MEMBERS_MAX, Network, RegionReader, RegionWriter};
 use serde_json::{Value, json};
@@ -29,6 +29,7 @@ pub(crate) struct Sender {
     pub(crate) namespace: String,
     pub(crate) own_region: String,
     pub(crate) link: Link,
+    pub(crate) is_suspended: bool,
 }
 
 fn printable(text: &[u8]) -> String {
@@ -59,6 +60,13 @@ pub async fn probe(network: &Network, node: &dyn Node, address: &str, db: Db, na
 
 impl Sender {
     pub(crate) async fn run(&self, network: &Network, node: &dyn Node) {
+        if self.is_suspended {
+            self.report(node, |report| report.error = Some(LINK_SUSPENDED.into()));
+            if self.core == 0 {
+                tracing::warn!("namespace {}: the link to region {} is suspended: {LINK_SUSPENDED}", self.namespace, self.link.region);
+            }
+            return;
+        }
         race(self.reconnect(network, node), self.spread_expulsion(network, node)).await;
     }
 

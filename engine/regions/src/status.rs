@@ -11,6 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
 
+pub(crate) const LINK_SUSPENDED: &str = "this data was restored, recovered or copied; to replace the original, unlink, empty the \
+    namespace and link again, or run `corewheel region resume --nothing-lost` if it was only moved";
+pub const SINK_SUSPENDED: &str = "this data was restored, recovered or copied, and could overwrite newer rows; to replace the original, \
+    run `connect load --replace` and `connect sink --drop`, or `corewheel region resume --nothing-lost` if it was only moved";
+
 /// One link or sink on one core, or the sum over several.
 #[derive(Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize)]
 pub struct Report {
@@ -136,7 +141,7 @@ pub async fn gather(network: &Network, node: &dyn Node, db: Db) -> Result<Vec<(u
 }
 
 /// A namespace's part of the reply to `REGION STATUS`.
-pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Report)]) -> Value {
+pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Report)], is_suspended: impl Fn(u64) -> bool) -> Value {
     let links = definition.links.iter().map(|link| {
         let report = Report::sum(reports, link.id).unwrap_or_else(Report::unconnected);
         let mut fields = json!(report);
@@ -145,6 +150,9 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
         if report.expelled.is_some() {
             // It outlasts any other cause.
             fields["error"] = json!(EXPELLED);
+        } else if is_suspended(link.id) {
+            fields["state"] = json!("suspended");
+            fields["error"] = json!(LINK_SUSPENDED);
         }
         fields["addresses"] = link.addresses.split(',').collect();
         fields["expel_after_seconds"] = json!(link.expel_after_ms / 1000);
@@ -153,7 +161,14 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
     let sinks = definition.sinks.iter().map(|sink| {
         let Report { pending, lag_ms, copying_partitions, .. } = Report::sum(reports, sink.id).unwrap_or_default();
         let prefix = String::from_utf8_lossy(&sink.prefix);
-        json!({ "name": sink.name, "prefix": prefix, "pending": pending, "lag_ms": lag_ms, "copying_partitions": copying_partitions })
+        json!({
+            "name": sink.name,
+            "prefix": prefix,
+            "pending": pending,
+            "lag_ms": lag_ms,
+            "copying_partitions": copying_partitions,
+            "error": is_suspended(sink.id).then_some(SINK_SUSPENDED),
+        })
     });
     json!({
         "namespace": namespace,

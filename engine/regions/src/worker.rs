@@ -105,7 +105,9 @@ impl Context<'_> {
         for (db, definition) in &self.worker.definitions {
             for link in definition.links.iter().cloned() {
                 let (id, namespace, own_region) = ((*db, link.id), self.host.settings().namespaces.title(*db), definition.region.clone());
-                let sender = Sender { term, core: self.core, partition: self.partitions.start, db: *db, namespace, own_region, link };
+                let is_suspended = self.node.is_suspended(*db, link.id);
+                let sender =
+                    Sender { term, core: self.core, partition: self.partitions.start, db: *db, namespace, own_region, link, is_suspended };
                 if self.worker.links.get(&id).is_none_or(|running| running.sender != sender) {
                     self.worker.links.insert(id, start(sender, &self.node));
                 }
@@ -164,12 +166,21 @@ impl Context<'_> {
     fn identify(&self, namespace: &str, caller: &str) -> Result<(u16, String, Option<u64>), String> {
         let db = self.host.settings().db_meant(namespace.as_bytes()).ok_or_else(|| format!("it has no namespace '{namespace}'"))?;
         Ok(match self.worker.definitions.get(&db).filter(|definition| !definition.links.is_empty()) {
-            Some(definition) => (db.0, definition.region.clone(), definition.link(caller).map(|link| link.id)),
+            Some(definition) => {
+                let link = definition.link(caller).map(|link| link.id);
+                link.map_or(Ok(()), |link| self.refuse_suspended(db, link))?;
+                (db.0, definition.region.clone(), link)
+            }
             None => (db.0, self.node.region(), None),
         })
     }
 
+    fn refuse_suspended(&self, db: Db, link: u64) -> Result<(), String> {
+        if self.node.is_suspended(db, link) { Err("its link is suspended; see `corewheel region status` there".into()) } else { Ok(()) }
+    }
+
     fn apply(&mut self, peer: Peer, pages: &[u8]) -> Result<Vec<u16>, String> {
+        self.refuse_suspended(peer.db, peer.link)?;
         let (mut applied, mut is_full) = (Vec::new(), false);
         for page in Page::split(pages).ok_or("a batch is malformed")? {
             if !(self.is_served)(page.partition) || self.host.is_locked(peer.db, &page) {

@@ -70,6 +70,8 @@ pub(crate) fn recovery(status: &Status, started: bool) -> Value {
     for Member { info, synced_index, .. } in others().filter(|member| member.synced_index > *last_index) {
         warnings.push(format!("{} has reached log index {synced_index}; recovering that node would lose less.", info.peer_address));
     }
+    warnings.push("Revisions, fencing tokens and job IDs are raised, which discards history; back up this node first to keep it.".into());
+    warnings.push("Links to other regions and sinks are suspended.".into());
     warnings.push("If a majority still runs behind a partition, two replica sets will accept writes. Stop the other nodes first.".into());
     warnings.push("The other members are removed. They can only rejoin with empty data directories.".into());
     let removed: Vec<_> = others().map(|member| &member.info.peer_address).collect();

@@ -197,6 +197,15 @@ impl<K: Kernel> CommandContext<'_, K> {
 /// Checks that every member would read from the WAL the permissions that `users` have gained or lost since `before`.
 fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(), Vec<u8>> {
     const UPGRADE: &str = "needs `corewheel cluster finalize-upgrade`";
+    if level >= FeatureLevel::V6 {
+        return Ok(());
+    }
+    let records = users.records(None);
+    let rules = records.values().flat_map(|line| line.split(|byte| *byte == b' ')).filter_map(|rule| str::from_utf8(rule).ok());
+    let is_too_new = |name: &&str| is_level_6(name) || (level < FeatureLevel::V4 && is_level_4(name));
+    if let Some(name) = rules.filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-'])).find(is_too_new) {
+        return Err(format!("a rule for '{name:.64}' {UPGRADE}").into_bytes());
+    }
     if level >= FeatureLevel::V4 {
         return Ok(());
     }
@@ -206,15 +215,15 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
     if users.iter().any(|user| user.passwords.keys().any(auth::Password::is_scram)) {
         return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
     }
-    let records = users.records(None);
-    let rules = records.values().flat_map(|line| line.split(|byte| *byte == b' ')).filter_map(|rule| str::from_utf8(rule).ok());
-    if let Some(name) = rules.filter_map(|rule| rule.trim_matches(['(', ')']).strip_prefix(['+', '-'])).find(|name| is_level_4(name)) {
-        return Err(format!("a rule for '{name:.64}' {UPGRADE}").into_bytes());
-    }
     match users.unknown_namespaces().first() {
         Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
         None => Ok(()),
     }
+}
+
+/// Like [`is_level_4`], for the release of levels 4 and 5.
+fn is_level_6(name: &str) -> bool {
+    name == "region|resume"
 }
 
 /// Whether the release of level 3 does not know this command or category, and so could not load a rule that names it.
@@ -407,7 +416,7 @@ mod tests {
         for command in shards::command::COMMANDS_BY_NUMBER.iter().filter(|command| command.subcommands.is_empty()) {
             let name = command.full_name;
             let is_in = |surface: &str| surface.lines().any(|line| line.strip_prefix("command ") == Some(name));
-            assert!(is_in(level_5), "0.2.0 cannot load a rule for {name}: require level 6 for it in `check_level`, and test that here");
+            assert_ne!(is_in(level_5), super::is_level_6(name), "{name}");
             assert_ne!(is_in(level_3), super::is_level_4(name), "{name}");
         }
     }

@@ -43,6 +43,7 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut 
             edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::link(definition, region, &args))
         }
         "region|unlink" => edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::unlink(definition, args[0])),
+        "region|resume" => resume(ctx, request, args[0]),
         "region|nocounters" => edit(ctx, request, (b"", Access::ReadWrite), edits::clear_counters),
         "region|counter" => edit(ctx, request, (args[0], Access::ReadWrite), |definition| {
             definition.counters.push(args[0].to_vec());
@@ -81,9 +82,23 @@ fn edit<K: Kernel>(
 ) -> Outcome {
     authorize(ctx, request, prefix, access)?;
     ctx.shared().feature_level().require(FeatureLevel::V4, "a link, counter or sink").map_err(|error| error.to_string())?;
-    let (now, entropy) = (ctx.now_ms(), ctx.entropy());
+    // A new link or sink must not look older than a fork, which another machine's clock may have dated.
+    let now = ctx.now_ms().max(ctx.shared().catalog.get().fork().time_ms());
+    let entropy = ctx.entropy();
     let edited = ctx.shared().catalog.change(|catalog| catalog.edit_changes(request.db, |known| known.edited(now, entropy, change)));
     edited.map_err(|why| format!("ERR {why}"))?;
+    ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
+    Ok(())
+}
+
+/// `REGION RESUME NOTHING-LOST`
+fn resume<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, confirmation: &[u8]) -> Outcome {
+    if !confirmation.eq_ignore_ascii_case(b"nothing-lost") {
+        return Err(errors::SYNTAX.into());
+    }
+    authorize(ctx, request, b"", Access::ReadWrite)?;
+    let now = ctx.now_ms();
+    ctx.shared().catalog.change(|catalog| catalog.resume(request.db, now));
     ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
     Ok(())
 }
@@ -97,7 +112,9 @@ fn report<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &
     let selected = catalog.changes().iter().filter(|(db, definition)| !definition.is_empty() && (**db == request.db || !args.is_empty()));
     let selected: Vec<_> = selected.map(|(db, definition)| (*db, ctx.settings().namespaces.title(*db), Arc::clone(definition))).collect();
     if ctx.shared().replica_set.handle().is_none() {
-        let namespaces = selected.iter().map(|(db, name, definition)| status::describe(name, definition, &ctx.shared().reports().of(*db)));
+        let namespaces = selected.iter().map(|(db, name, definition)| {
+            status::describe(name, definition, &ctx.shared().reports().of(*db), |id| catalog.fork().suspends(*db, id))
+        });
         out.extend(json_reply(&namespaces.collect()));
         return Ok(());
     }
@@ -105,7 +122,7 @@ fn report<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &
         let mut namespaces = Vec::new();
         for (db, name, definition) in selected {
             let reports = status::gather(&network, &*shared, db).await.map_err(CallError::Unavailable)?;
-            namespaces.push(status::describe(&name, &definition, &reports));
+            namespaces.push(status::describe(&name, &definition, &reports, |id| shared.is_suspended(db, id)));
         }
         Ok(json_reply(&namespaces.into()))
     });
@@ -117,6 +134,11 @@ fn read<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Outcom
     let sink = named_sink(ctx, request)?;
     authorize(ctx, request, &sink.prefix, Access::Read)?;
     let cursor = SinkCursor::decode(request.args().get(3), &sink).ok_or("ERR invalid sink cursor")?;
+    // A backup from before the sink's creation lacks it, and only the cursor shows that the original wrote the table.
+    let issuer = SinkCursor::issuer(request.args().get(3)).unwrap_or(sink.id);
+    if ctx.shared().is_suspended(request.db, sink.id.min(issuer)) {
+        return Err(format!("SUSPENDED {}", status::SINK_SUSPENDED));
+    }
     let (query, now) = (Request::of(request.command, request.db, request.proto, [&cursor.encode()[..]].into_iter()), ctx.now_ms());
     let page = |response| if let ShardResponse::Reply { bytes, .. } = response { SinkPage::decode(&bytes) } else { None };
     let then =

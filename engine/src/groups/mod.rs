@@ -125,6 +125,9 @@ pub(crate) trait Node: Send + Sync + 'static {
     /// Whether this node archives its WAL.
     fn is_archiving(&self) -> bool;
 
+    /// When the data last [forked](persistence::timeline), or zero.
+    fn forked_ms(&self) -> u64;
+
     /// The replication shard of a member.
     fn handle(&self) -> &Handle {
         self.replica_set().raft()

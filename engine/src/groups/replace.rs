@@ -83,7 +83,7 @@ impl Replacement {
         }];
         let is_lost = |store: &str| partitions.contains(&PartitionId::of(Slot::of(store.as_bytes())).0);
         for (_, contents, counters) in SINGLE_STORES.iter().filter(|(store, ..)| is_lost(store)) {
-            let exception = if self.has_data { ", unless the restore used --raise-counters" } else { "" };
+            let exception = if self.has_data { " if the restore used --keep-counters" } else { "" };
             warnings.push(format!("This includes all {contents}: {counters} will repeat{exception}."));
         }
         if lost == GroupId::FIRST {

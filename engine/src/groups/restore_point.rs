@@ -35,7 +35,8 @@ pub(super) async fn create(network: &Network, node: &dyn Node, is_for_backup: bo
     if group_ids(&read_map(network).await?) != groups {
         return Err(CallError::Unavailable("a group joined or left meanwhile".to_owned()));
     }
-    let point = RestorePoint { markers: map.groups.iter().map(|group| group.name.clone()).zip(markers).collect() };
+    let point =
+        RestorePoint { markers: map.groups.iter().map(|group| group.name.clone()).zip(markers).collect(), forked_ms: node.forked_ms() };
     network.log_note(GroupId::FIRST, serde_json::to_vec(&point).expect("plain data")).await?;
     Ok((point, groups))
 }

@@ -15,6 +15,7 @@ use netio::{Backend, Facts, Kernel, Listen, Options};
 use persistence::recovery::RecoveryError;
 use persistence::replica_state::StateFile;
 use persistence::snapshot::AfterSave;
+use persistence::timeline::Timeline;
 use shards::Prefaulter;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -152,6 +153,9 @@ impl Server {
         let placement = SlotMap::new(settings.cpus.len() as u16);
         let now = base::clock::boot::now();
         let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, base::clock::boot::entropy));
+        if let Some(dir) = &settings.dir {
+            shared.adopt_timeline(Timeline::open(dir).map_err(|error| refused(error.to_string()))?);
+        }
         if settings.stands_aside {
             shared.succession.hold_new_clients();
         }

@@ -75,7 +75,7 @@ impl Context<'_> {
             None => {
                 let mut records = current.encode(None);
                 records.extend(persistence::records::cluster_map::retained_records(shard.system_records(), current.is_replicated));
-                records.extend(counter_floor::retained(shard.system_records()));
+                records.extend(counter_floor::record(shard));
                 difference(shard.system_records(), records)
             }
         };

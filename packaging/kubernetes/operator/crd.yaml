@@ -99,7 +99,7 @@ spec:
                   properties:
                     from: *store
                     backup: {type: string, maxLength: 19, pattern: '^\d{8}T\d{9}Z$', description: An ID from `corewheel backup list`.}
-                    raiseCounters: {type: boolean, default: false}
+                    raiseCounters: {type: boolean, default: true}
                 settings:
                   type: object
                   description: Server settings, named as in CONFIG GET.

@@ -20,7 +20,7 @@ fn link(namespace: &Value, link: &Value) -> Option<Finding> {
     let measured = harmless(&format!("link of namespace {} to {}: {state}", cell(&namespace["namespace"]), cell(&link["region"])));
     let (verdict, reason) = match &*state {
         "down" => (Verdict::Advice, "Changes wait in memory until the link is up or the region is expelled."),
-        "expelled" => (Verdict::Bad, "The regions no longer exchange changes."),
+        "expelled" | "suspended" => (Verdict::Bad, "The regions no longer exchange changes."),
         _ => return good(CHECK, measured),
     };
     finding(CHECK, verdict, measured, reason, "corewheel region status")

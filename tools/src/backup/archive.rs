@@ -177,11 +177,11 @@ impl ArchiveBackup {
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
         let (capture, _) = retention.capture(&Scope { kept: true, ..Scope::default() })?;
-        let node = node_text(capture.node);
+        let node = node_text(capture.backup_id);
         let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
         let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
         let stored_files = stored_files(&known, &node);
-        let mut catalog = Catalog::new(capture.node, created_ms, capture.clock_ms, stored_files.is_empty());
+        let mut catalog = Catalog::new(capture.backup_id, created_ms, capture.clock_ms, stored_files.is_empty());
         for file in &capture.files {
             let crc32c = checksum_of(file)?;
             let kept = match stored_files.get(&(shared_name(&file.name), file.bytes, crc32c)) {

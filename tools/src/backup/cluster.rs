@@ -9,6 +9,7 @@ use config::replica_set::group_name::{DEFAULT_NAME, check_name};
 use persistence::restore_point::RestorePoint;
 use replication::offline::Marker;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -66,11 +67,36 @@ pub(super) fn group_names(store: &Store) -> Result<Vec<String>, ToolError> {
     Ok(names)
 }
 
+/// `choices` has a value of `flag` for each fork time.
+pub(super) fn require_one_timeline(choices: &BTreeMap<u64, String>, flag: &str) -> Result<(), ToolError> {
+    if choices.len() <= 1 {
+        return Ok(());
+    }
+    let describe = |(forked_ms, choice): (&u64, &String)| match forked_ms {
+        0 => format!("{choice} (the original)"),
+        _ => format!("{choice} (restored, recovered or copied at {})", timestamp::show(*forked_ms)),
+    };
+    let list = Vec::from_iter(choices.iter().map(describe)).join(", ");
+    Err(ToolError::usage(format!("the store has backups of {} clusters; choose with {flag}: {list}", choices.len())))
+}
+
 impl Manifest {
     /// Reads the named cluster backup or the newest one, and checks that none of its parts was pruned.
     pub(super) fn read(address: &str, id: Option<&str>) -> Result<Manifest, ToolError> {
         let manifest = Manifest::read_unchecked(&Store::open(address)?, id)?;
         manifest.check(address).map(|()| manifest)
+    }
+
+    /// Fails if the store also has backups of a restored or copied cluster, so that the newest may be from a drill.
+    pub(super) fn require_one_timeline(store: &Store) -> Result<(), ToolError> {
+        // An unreadable manifest must not keep a newer backup from being restored.
+        let readable = ids(store)?.into_iter().filter_map(|id| Some((Manifest::read_listed(store, &id).ok()?.forked_ms(), id)));
+        let newest: BTreeMap<u64, String> = readable.collect();
+        require_one_timeline(&newest, "--backup")
+    }
+
+    pub(super) fn forked_ms(&self) -> u64 {
+        self.point.as_ref().map_or(0, |point| point.forked_ms)
     }
 
     pub(super) fn read_unchecked(store: &Store, id: Option<&str>) -> Result<Manifest, ToolError> {

@@ -12,6 +12,7 @@ use super::wal_reader::{WalScan, names, read_full, streams};
 use crate::{ToolError, now_ms};
 use persistence::data_dir::{DataDir, KEPT, create_private_dir, kept};
 use persistence::snapshot::Unlogged;
+use persistence::timeline::Timeline;
 use shards::wal::{
     GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, Tail, opening_generation,
     segment_name, segment_of, snapshot_file_name, snapshot_id,
@@ -37,7 +38,9 @@ const LOCK: &str = "backup.lock";
 
 /// A consistent view of a data directory, held by hard links until it is dropped.
 pub(crate) struct Capture {
-    pub(crate) node: NodeId,
+    node: NodeId,
+    /// The directory's name in a store. Unlike `node`, it differs between a restored or copied directory and its original.
+    pub(crate) backup_id: NodeId,
     /// The view contains every entry up to this timestamp.
     pub(crate) clock_ms: u64,
     pub(crate) files: Vec<Source>,
@@ -84,12 +87,14 @@ impl Capture {
     pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Capture, ToolError> {
         let directory = DataDir::new(root);
         let node = read_node(&directory.node())?;
+        let backup_id = Timeline::backup_id(root).map_err(|error| ToolError::new(format!("cannot read {error}")))?.unwrap_or(node);
         let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress", scope.lock_wait)?;
         let links = root.join(LINKS);
         let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
         // With the WAL off, an unchanged directory does not mean unchanged data.
         let wal_off_ms = unlogged.as_ref().filter(|unlogged| !unlogged.policy.logs()).map(|unlogged| unlogged.since_ms);
-        let mut capture = Capture { node, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
+        let mut capture =
+            Capture { node, backup_id, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
         for _ in 0..TRIES {
             capture.clear()?;
             if replication::offline::is_member(root) {

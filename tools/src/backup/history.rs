@@ -25,9 +25,9 @@ pub(crate) fn choose<'a>(
         .iter()
         .filter(|catalog| node.is_none_or(|node| catalog.node.starts_with(node)) && backup.is_none_or(|id| catalog.id == id))
         .collect();
-    let nodes: BTreeSet<&str> = candidates.iter().map(|catalog| catalog.node.as_str()).collect();
+    let nodes: BTreeMap<&str, u64> = candidates.iter().map(|catalog| (catalog.node.as_str(), catalog.clock_ms)).collect();
     if nodes.len() > 1 {
-        let nodes: Vec<&str> = nodes.into_iter().collect();
+        let nodes = Vec::from_iter(nodes.into_iter().map(|(node, until_ms)| format!("{node} (until {})", timestamp::show(until_ms))));
         return Err(ToolError::usage(format!(
             "the store has backups of {} directories; choose with --node: {}",
             nodes.len(),
@@ -63,7 +63,7 @@ pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Ke
     files
 }
 
-/// Whether `catalog` is an ancestor of `base`. A restored directory and its original can both continue under one node ID, so their
+/// Whether `catalog` is an ancestor of `base`. A cloned volume, or a directory that 0.2.0 restored, shares its original's node ID, so
 /// histories are distinguished by their generation manifests.
 fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
     if (&catalog.node, catalog.is_of_member()) != (&base.node, base.is_of_member())

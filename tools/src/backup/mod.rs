@@ -151,11 +151,11 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
     let capture = Capture::of(dir, &Scope { lock_wait: store::LOCK_WAIT, ..Scope::default() })?;
-    let node = node_text(capture.node);
+    let node = node_text(capture.backup_id);
     // Creation times of a directory's backups must increase, even if the wall clock goes back.
     let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
     let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
-    let mut catalog = Catalog::new(capture.node, created_ms, capture.clock_ms, full);
+    let mut catalog = Catalog::new(capture.backup_id, created_ms, capture.clock_ms, full);
     let stored_files = if full { BTreeMap::new() } else { stored_files(&known, &node) };
     catalog.full = full || stored_files.is_empty();
     let (mut packed, mut packed_bytes) = (0, 0);

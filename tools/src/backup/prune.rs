@@ -18,7 +18,7 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
     if groups.is_empty() || has_own_backups {
         let parts = match from.trim_end_matches('/').rsplit_once("/groups/").filter(|(_, group)| !group.contains('/')) {
             Some((cluster, group)) => parts_in(group, &manifests(&Store::open(cluster)?)?),
-            None => BTreeSet::new(),
+            None => BTreeMap::new(),
         };
         eprintln!("{} backups kept", prune_store(&store, keep, &parts)?.len());
         return Ok(());
@@ -41,24 +41,30 @@ fn manifests(store: &Store) -> Result<Vec<(String, Manifest)>, ToolError> {
     ids(store)?.into_iter().map(|id| Manifest::read_listed(store, &id).map(|manifest| (id, manifest))).collect()
 }
 
-/// The backups of `group` that belong to a cluster backup.
-fn parts_in(group: &str, manifests: &[(String, Manifest)]) -> BTreeSet<String> {
-    manifests.iter().flat_map(|(_, manifest)| &manifest.groups).filter(|(name, _)| name == group).map(|(_, id)| id.clone()).collect()
+/// The backups of `group` that belong to a cluster backup, each with the time at which that cluster forked.
+fn parts_in(group: &str, manifests: &[(String, Manifest)]) -> BTreeMap<String, u64> {
+    let part =
+        |manifest: &Manifest| manifest.groups.iter().find(|(name, _)| name == group).map(|(_, id)| (id.clone(), manifest.forked_ms()));
+    manifests.iter().filter_map(|(_, manifest)| part(manifest)).collect()
 }
 
 /// Returns the remaining backups. The rule applies to `parts` separately, so that an archive never displaces a cluster backup.
-fn prune_store(store: &Store, keep: Keep, parts: &BTreeSet<String>) -> Result<Vec<Catalog>, ToolError> {
+fn prune_store(store: &Store, keep: Keep, parts: &BTreeMap<String, u64>) -> Result<Vec<Catalog>, ToolError> {
     let lock = store.wait_for_lock()?;
     let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
-    let (mut later_by_node, mut later_parts) = (BTreeMap::<String, usize>::new(), 0);
+    let mut later_by_node = BTreeMap::<String, usize>::new();
+    let mut later_by_cluster = BTreeMap::<u64, usize>::new();
     let mut all = catalogs(store)?;
     all.sort_by_key(|catalog| catalog.created_ms);
     for catalog in all.into_iter().rev() {
-        let (later, is_part) = (later_by_node.entry(catalog.node.clone()).or_default(), parts.contains(&catalog.id));
-        let is_kept = keep.keeps(&catalog, *later, now) || (is_part && keep.keeps(&catalog, later_parts, now));
+        let of_node = later_by_node.entry(catalog.node.clone()).or_default();
+        let of_cluster = parts.get(&catalog.id).map(|forked_ms| later_by_cluster.entry(*forked_ms).or_default());
+        let mut is_kept = false;
+        for later in [of_node].into_iter().chain(of_cluster) {
+            is_kept |= keep.keeps(&catalog, *later, now);
+            *later += 1;
+        }
         if is_kept { &mut kept } else { &mut old }.push(catalog);
-        *later += 1;
-        later_parts += usize::from(is_part);
     }
     lock.confirm()?;
     // Deleting its catalog removes a backup. Objects shared with other backups remain.

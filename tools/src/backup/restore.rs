@@ -3,7 +3,6 @@
 //! Files are copied unchanged. A new generation manifest then ends each WAL at the restore point, so normal recovery ignores later entries.
 
 mod cluster;
-mod counters;
 mod member;
 
 use super::catalog::{Catalog, FileKind, Kept};
@@ -16,7 +15,7 @@ use super::wal_reader::{Stream, WalScan, names};
 use crate::integrity::read_front;
 use crate::progress::Progress;
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
-use crate::{ToolError, now_ms};
+use crate::{ToolError, fork, now_ms};
 use base::clock::timestamp;
 use clap::Args;
 use config::args::read_given_keys;
@@ -25,6 +24,7 @@ use member::Until;
 use persistence::codec::Decoder;
 use persistence::data_dir::{DataDir, create_private, create_private_dir};
 use persistence::recovery::generation_of;
+use persistence::timeline::{Counters, Timeline};
 use replication::offline::Marker;
 use shards::wal::{
     FoundPart, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, PartMode, Plan, SegmentHeader, StreamId,
@@ -57,18 +57,21 @@ pub struct RestoreOptions {
     /// Backup to restore from. Default: the first that covers --to-time, otherwise the newest.
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
-    /// Node ID or a prefix of it, if the store holds backups of several data directories.
+    /// Node ID or a prefix of it, if the store holds backups of several data directories. With --cluster, one of the first group.
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Restore a sharded cluster, with each group in the subdirectory of its name. --to-time selects the last restore point by then.
-    #[arg(long, conflicts_with_all = ["to_lsn", "node"])]
+    #[arg(long, conflicts_with = "to_lsn")]
     cluster: bool,
     /// With --cluster, restore only this group, directly into --dir.
     #[arg(long, value_name = "NAME", requires = "cluster")]
     group: Option<String>,
-    /// Continue revisions, fencing tokens and job IDs above any issued before, and compact the history. Use it when clients remember them.
+    /// Continue revisions, fencing tokens and job IDs above any issued before, and compact the history. This is the default.
     #[arg(long)]
     raise_counters: bool,
+    /// Keep the history and the counters as they were, to inspect old data. Fencing tokens repeat, and watchers can miss changes.
+    #[arg(long, conflicts_with = "raise_counters")]
+    keep_counters: bool,
     /// Key file for encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -86,7 +89,10 @@ Then start a server with --dir set to the restored directory, on any number of c
 /// Runs the command.
 pub fn run(options: RestoreOptions) -> ExitCode {
     match if options.cluster { cluster::restore(&options) } else { restore(&options) } {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            eprint!("{}", fork::consequences(fork::counters(options.keep_counters)));
+            ExitCode::SUCCESS
+        }
         Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
     }
 }
@@ -114,7 +120,7 @@ fn restore_to(options: &RestoreOptions, marker: Option<&Marker>) -> Result<(), T
         base,
         files: files(base, &catalogs),
         directory: DataDir::new(&options.dir),
-        raises_counters: options.raise_counters,
+        counters: fork::counters(options.keep_counters),
     };
     let report_member = |base: &Catalog, index: u64| {
         println!("{}", options.dir.display());
@@ -171,7 +177,7 @@ impl TrialError {
 /// Restores all of `base`, whose checksums have been verified, into `directory`.
 pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &Keyring, directory: &DataDir) -> Result<(), TrialError> {
     let target =
-        Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone(), raises_counters: false };
+        Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone(), counters: Counters::Keep };
     if base.is_of_member() {
         target.prepare().map_err(TrialError::Environment)?;
         return target.restore_member(Until::Time(u64::MAX)).map(drop);
@@ -191,7 +197,7 @@ struct Target<'a> {
     base: &'a Catalog,
     files: BTreeMap<String, Kept>,
     directory: DataDir,
-    raises_counters: bool,
+    counters: Counters,
 }
 
 /// The files and metadata selected for a restore point.
@@ -459,9 +465,9 @@ impl Target<'_> {
     }
 
     fn finish_as(&self, manifest: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
-        let raised = self.raises_counters.then(|| self.raise_counters(manifest.clone())).transpose()?;
-        let manifest = raised.as_ref().unwrap_or(manifest);
         let root = self.directory.root();
+        let timeline = Timeline::default().renamed().forked(now_ms().max(self.base.clock_ms), self.counters);
+        timeline.save(root).map_err(|error| ToolError::new(format!("cannot write {error}")))?;
         let path = self.directory.opening(manifest.generation);
         write(&path, &manifest.to_bytes())?;
         let mut folders: Vec<PathBuf> = vec![self.directory.log(), self.directory.snapshots()];
@@ -577,6 +583,7 @@ pub(crate) mod tests {
             self.count += 1;
             let options = RestoreOptions {
                 raise_counters: false,
+                keep_counters: false,
                 from: self.store(),
                 dir: self.target(),
                 to_time: time.map(|time| time.to_string()),
@@ -712,6 +719,6 @@ pub(crate) mod tests {
         fs::write(case.target().join("log/stray"), b"").unwrap();
         case.count -= 1;
         case.restore(None, None).unwrap();
-        assert_eq!(names(&case.target()).unwrap(), ["log", "node", "snap"]);
+        assert_eq!(names(&case.target()).unwrap(), ["corewheel.timeline", "log", "node", "snap"]);
     }
 }

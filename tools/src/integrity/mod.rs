@@ -13,7 +13,7 @@ mod segments;
 #[cfg(test)]
 mod tests;
 
-use crate::{EXIT_USAGE, complain};
+use crate::{EXIT_USAGE, complain, fork};
 use check::Verdict;
 use clap::Args;
 use config::args::read_given_keys;
@@ -51,6 +51,10 @@ pub struct RepairOptions {
     #[arg(long, group = "way")]
     skip: bool,
 
+    /// Keep the history of versioned keys and state machines. Lost fencing tokens repeat, and watchers can miss changes.
+    #[arg(long)]
+    keep_counters: bool,
+
     /// Key file for an encrypted directory.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -86,9 +90,13 @@ pub fn repair(options: RepairOptions) -> ExitCode {
     if is_member(&options.directory) {
         return complain(EXIT_USAGE, &format!("a replica set member cannot be repaired in place; if it is damaged, {}", member::ADVICE));
     }
+    let counters = fork::counters(options.keep_counters);
     let strategy = if options.skip { Strategy::Skip } else { Strategy::Truncate };
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
-    match keys.and_then(|keys| Inventory::read(&options.directory, keys)).and_then(|inventory| repair::repair(inventory, strategy)) {
+    match keys
+        .and_then(|keys| Inventory::read(&options.directory, keys))
+        .and_then(|inventory| repair::repair(inventory, strategy, counters))
+    {
         Ok(report) => {
             print!("{report}");
             ExitCode::SUCCESS

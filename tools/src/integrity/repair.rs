@@ -6,10 +6,11 @@ use super::IntegrityError;
 use super::check::{View, examine};
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, read_header};
-use crate::now_ms;
+use crate::{fork, now_ms};
 use persistence::codec::Decoder;
 use persistence::data_dir::{create_private, unfinished};
 use persistence::recovery::{FAILED_ENTRY_ADVICE, repair_marker};
+use persistence::timeline::{Counters, Timeline};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
@@ -42,7 +43,7 @@ const ALIGN_BYTES: u32 = 4096;
 /// # Errors
 /// If no repair is needed or this strategy cannot work; nothing is changed then. Also on an I/O error, in which case the message lists the
 /// completed steps and the repair can be retried.
-pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String, IntegrityError> {
+pub(super) fn repair(inventory: Inventory, strategy: Strategy, counters: Counters) -> Result<String, IntegrityError> {
     let examined = examine(&inventory).replayed()?;
     if let Some(fault) = examined.cold_fault() {
         return fall_back(&inventory, fault);
@@ -60,6 +61,10 @@ pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String,
     }
     let mut view = examined.view;
     let node = reject_unrepairable(&inventory, &view, strategy)?;
+    // First, because an interrupted repair may already let a server start.
+    let dir = inventory.directory.root();
+    let forked = Timeline::open(dir).and_then(|timeline| timeline.forked(now_ms(), counters).save(dir));
+    forked.map_err(|error| IntegrityError(format!("cannot update {error}")))?;
     let mut report = String::new();
     let done = (|| {
         if strategy == Strategy::Skip {
@@ -84,6 +89,7 @@ pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String,
         return Err(stopped(format!("the server still cannot start: {fault}")));
     }
     report.extend(examined.replay.lines().map(|line| line + "\n"));
+    report.push_str(&fork::consequences(counters));
     report.push_str("The server can now start. Take a snapshot afterwards, and keep your copy until you have checked the data.\n");
     Ok(report)
 }

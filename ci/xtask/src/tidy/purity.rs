@@ -73,6 +73,7 @@ const PURE: &[Pure] = &[
             "engine/config/src/namespaces/file.rs",
             "engine/persistence/src/data_dir.rs",
             "engine/persistence/src/replica_state.rs",
+            "engine/persistence/src/timeline.rs",
             // Background threads.
             "engine/auth/src/audit/mod.rs",
             "engine/src/psync/replica/",

@@ -12,7 +12,6 @@ use config::compression::Compression;
 use config::keyring::Keyring;
 use replication::Batch;
 use shards::key::PARTITION_COUNT;
-use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
     Body, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, Manifest, NodeId, PARTITION_ALL, Plan, SEGMENT_HEADER_BYTES,
     SegmentHeader, SegmentKind, StreamId, encode, frame_bytes, frame_header,
@@ -31,8 +30,6 @@ pub struct StandaloneWal {
     node: NodeId,
     generation: Generation,
     snapshot: Option<Manifest>,
-    /// Where the WALs of earlier generations end, and their latest time.
-    earlier: (Plan, u64),
     positions: Vec<Position>,
     segments: BTreeMap<u16, Segment>,
 }
@@ -42,36 +39,7 @@ impl StandaloneWal {
     pub fn new(directory: DataDir, keys: Keyring, node: NodeId, snapshot: Option<Manifest>) -> StandaloneWal {
         let last = snapshot.iter().flat_map(|manifest| &manifest.sections).map(|section| section.as_of.0).max().unwrap_or_default();
         let positions = Position::all_after(snapshot.as_ref());
-        StandaloneWal {
-            directory,
-            keys,
-            node,
-            generation: Generation(last.0 + 1),
-            snapshot,
-            earlier: Default::default(),
-            positions,
-            segments: BTreeMap::new(),
-        }
-    }
-
-    /// Writes the generation that `manifest` begins, with one system record as its only entry. Returns the manifest of the next
-    /// generation, which the caller must write.
-    ///
-    /// # Errors
-    /// Any I/O error.
-    #[doc(hidden)]
-    pub fn add_system_record(
-        directory: DataDir,
-        keys: Keyring,
-        manifest: GenerationManifest,
-        name: &[u8],
-        value: &[u8],
-    ) -> io::Result<GenerationManifest> {
-        let GenerationManifest { node, generation, plan, clock_ms, .. } = manifest;
-        let mut wal = StandaloneWal { generation, earlier: (plan, clock_ms), ..StandaloneWal::new(directory, keys, node, None) };
-        let (partition, body) = (SYSTEM_PARTITION.0, Body::Store { key: name, record: Some(value) });
-        wal.segment(partition)?.append(&Entry { partition, db: SYSTEM_DB, clock_ms, in_group: false, part: None, body })?;
-        wal.finish()
+        StandaloneWal { directory, keys, node, generation: Generation(last.0 + 1), snapshot, positions, segments: BTreeMap::new() }
     }
 
     /// Adds the entries that the snapshot lacks.
@@ -131,10 +99,10 @@ impl StandaloneWal {
             let (_, links) = Manifest::read_with_links(&std::fs::read(&path)?).map_err(io::Error::other)?;
             replace(&path, &manifest.to_bytes_with(links.as_ref()))?;
         }
-        let StandaloneWal { node, generation, earlier: (plan, earlier_ms), .. } = self;
-        let (clock_ms, created_ms) =
-            (self.positions.iter().map(|position| position.clock_ms).fold(earlier_ms, u64::max), boot::now().wall.0);
-        let generation_manifest = GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan, clock_ms, created_ms };
+        let StandaloneWal { node, generation, .. } = self;
+        let (clock_ms, created_ms) = (self.positions.iter().map(|position| position.clock_ms).fold(0, u64::max), boot::now().wall.0);
+        let generation_manifest =
+            GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan: Plan::default(), clock_ms, created_ms };
         replace(&self.directory.opening(generation), &generation_manifest.to_bytes())?;
         let end = |core| (StreamId { generation, core }, self.segments.get(&core).map_or(Lsn(1), |segment| segment.first));
         let plan = Plan { ends: (0..PARTITION_COUNT).map(end).collect(), dropped: Vec::new() };

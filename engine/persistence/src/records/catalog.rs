@@ -2,6 +2,7 @@
 //! which are persisted as system records.
 
 use crate::records::SystemRecordError;
+use crate::records::fork::Fork;
 use search::limits::{INDEXES_MAX, NAME_BYTES_MAX};
 use search::{Error, Lexicon, Schema};
 use shards::Db;
@@ -34,6 +35,7 @@ pub struct Catalog {
     lexicons: BTreeMap<(Db, Vec<u8>), Arc<Lexicon>>,
     store_counts: BTreeMap<Db, u8>,
     changes: Definitions,
+    fork: Fork,
 }
 
 /// Clients match these words.
@@ -126,6 +128,15 @@ impl Catalog {
         &self.changes
     }
 
+    pub fn fork(&self) -> &Fork {
+        &self.fork
+    }
+
+    /// Ends the suspension of a namespace's links and sinks.
+    pub fn resume(&mut self, db: Db, now_ms: u64) {
+        self.fork.resume(db, now_ms);
+    }
+
     pub fn sink(&self, db: Db, name: &[u8]) -> Option<&Sink> {
         self.changes.get(&db)?.sink(name)
     }
@@ -157,13 +168,14 @@ impl Catalog {
         indexes
             .chain(stores)
             .chain(changes)
+            .chain(self.fork.records())
             .chain(lexicons)
             .chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }
 
     /// Reads the catalog's records among `stored`, whose version bytes the caller has checked.
     pub fn from_records(stored: &Records) -> Result<Catalog, SystemRecordError> {
-        let mut catalog = Catalog::default();
+        let mut catalog = Catalog { fork: Fork::from_records(stored)?, ..Catalog::default() };
         for (record, value) in stored.iter().filter(|(name, _)| name.starts_with(RECORD_PREFIX)) {
             let invalid = |why: String| SystemRecordError::Invalid(record.clone(), why);
             let (alias, lexicon) = (record.strip_prefix(ALIAS_PREFIX), record.strip_prefix(LEXICON_PREFIX));
@@ -231,7 +243,15 @@ impl SharedCatalog {
         result
     }
 
-    pub fn replace(&self, catalog: Catalog) {
-        self.change(|current| *current = catalog);
+    pub fn replace(&self, mut catalog: Catalog) {
+        self.change(|current| {
+            catalog.fork.local_ms = current.fork.local_ms;
+            *current = catalog;
+        });
+    }
+
+    /// Sets when this node's directory has forked, which no record replaces.
+    pub fn set_local_fork(&self, time_ms: u64) {
+        self.change(|catalog| catalog.fork.local_ms = time_ms);
     }
 }

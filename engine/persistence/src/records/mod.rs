@@ -11,7 +11,7 @@
 //! | `index/alias/NUMBER/NAME` | The name of the index that this alias stands for |
 //! | `machine-stores/NUMBER` | How many stores that namespace has for its state machines |
 //! | `changes/NUMBER` | That namespace's links, counters and sinks, in the binary form of `shards::change_index` |
-//! | `setting/NAME` | In a replica set, a setting that affects replay |
+//! | `setting/NAME` | In a replica set, a setting that affects replay. Also the counter floor, and the times of a [fork] |
 //! | `feature-level` | One byte, in format version 2; see `level` |
 //! | `cluster/...` | The [map](cluster_map) of a sharded cluster |
 //! | `partition-pins` | JSON: the group of each pinned partition |
@@ -21,6 +21,7 @@
 
 pub mod catalog;
 pub mod cluster_map;
+pub mod fork;
 pub mod level;
 pub mod merge;
 

@@ -19,6 +19,7 @@ mod hot_restart;
 mod reload;
 mod sd_notify;
 mod sql_process;
+mod timeline;
 
 use base::slot_map::CoreId;
 use clap::{CommandFactory, Parser, Subcommand};
@@ -306,6 +307,9 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     }
     if let Err(error) = certificates::watch(server.shared.clone(), server.settings.clone()) {
         tracing::warn!(%error, "cannot start the certificate thread; reload renewed certificates with SIGHUP");
+    }
+    if let Some(Err(error)) = server.settings.dir.clone().map(|dir| timeline::watch(server.shared.clone(), dir)) {
+        tracing::warn!(%error, "cannot start the timeline thread; a copy of the data directory may not be recognized");
     }
     let archiver = match archive.map(|archive| Archiver::begin(archive, server.shared.clone())).transpose() {
         Ok(archiver) => archiver,

@@ -139,6 +139,10 @@ impl Node for Arc<SharedState> {
         self.settings.get(known)
     }
 
+    fn forked_ms(&self) -> u64 {
+        self.catalog.get().fork().time_ms()
+    }
+
     fn is_archiving(&self) -> bool {
         self.archive.stats().is_some()
     }

@@ -10,7 +10,7 @@ use persistence::spill::policy::delays_maintenance;
 use regions::status::Reports;
 use regions::{Context, Node};
 use replication::{Encoding, Handle};
-use shards::PartitionId;
+use shards::{Db, PartitionId};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -54,6 +54,10 @@ impl Node for SharedState {
 
     fn view(&self) -> Option<Arc<View>> {
         self.groups.view()
+    }
+
+    fn is_suspended(&self, db: Db, id: u64) -> bool {
+        self.catalog.get().fork().suspends(db, id)
     }
 
     fn reports(&self) -> &Reports {

@@ -11,8 +11,10 @@ use base::slot_map::CoreId;
 use config::args::ServerArgs;
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
+use persistence::timeline::Timeline;
 use shards::wal::FeatureLevel;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 impl<K: Kernel> Core<K> {
     /// Lends the system records their context, and carries out their actions.
@@ -80,6 +82,13 @@ impl SharedState {
     pub(crate) fn definitions(&self) -> SharedDefinitions<'_> {
         let SharedState { system: records, access, settings, catalog, .. } = self;
         SharedDefinitions { records, access, settings, catalog, raft: self.replica_set.handle() }
+    }
+
+    /// Puts the fork and the counter floor of this node's directory in force. They are logged when it leads.
+    #[doc(hidden)]
+    pub fn adopt_timeline(&self, timeline: Timeline) {
+        self.catalog.set_local_fork(timeline.forked_ms);
+        self.counter_floor.fetch_max(timeline.counter_floor, SeqCst);
     }
 
     /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.

@@ -24,6 +24,8 @@ const REGION: &[Row] = &[
     operator("region|probe", 3)
         .attributes(&[Attribute::Audited])
         .says("address", "Returns the name and the peer addresses of the region at a peer address, as JSON."),
+    definition("region|resume", 3)
+        .says("NOTHING-LOST", "Resumes the suspended links and sinks of data that has replaced its original and lacks none of its writes."),
     operator("region|status", -2)
         .databases(|args, db| vec![if args.len() > 2 { Reach::All } else { Reach::Current(db) }])
         .says("[ALL]", "Describes the links, counters and sinks of this namespace or of all, as JSON."),

@@ -4,7 +4,7 @@ use super::member::Until;
 use super::{RestoreOptions, Target, TrialError};
 use crate::ToolError;
 use crate::backup::catalog::Catalog;
-use crate::backup::cluster::{Manifest, group_names, group_store, ids};
+use crate::backup::cluster::{Manifest, group_names, group_store, ids, require_one_timeline};
 use crate::backup::history::{catalogs, files};
 use crate::backup::store::Store;
 use base::clock::timestamp;
@@ -13,8 +13,9 @@ use config::keyring::Keyring;
 use config::replica_set::group_name::check_name;
 use persistence::data_dir::DataDir;
 use persistence::restore_point::RestorePoint;
+use persistence::timeline::Counters;
 use replication::offline::Marker;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -35,7 +36,13 @@ pub(super) fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
     let parts = match &options.to_time {
         Some(_) if options.backup.is_some() => return Err(ToolError::usage("with --cluster, give either --backup or --to-time")),
         Some(time) => parts_at(options, &keys, timestamp::parse(time).map_err(ToolError::usage)?)?,
-        None => parts_of(Manifest::read(&options.from, options.backup.as_deref())?),
+        None if options.node.is_some() => return Err(ToolError::usage("with --cluster, --node needs --to-time")),
+        None => {
+            if options.backup.is_none() {
+                Manifest::require_one_timeline(&Store::open(&options.from)?)?;
+            }
+            parts_of(Manifest::read(&options.from, options.backup.as_deref())?)
+        }
     };
     if let Some(wanted) = options.group.as_ref().filter(|wanted| parts.iter().all(|part| part.name != **wanted)) {
         return Err(ToolError::usage(format!("the backup has no group '{wanted}'")));
@@ -69,7 +76,9 @@ fn parts_at(options: &RestoreOptions, keys: &Keyring, time_ms: u64) -> Result<Ve
         true => group_names(&store)?,
         false => Manifest::read_unchecked(&store, None)?.groups.into_iter().take(1).map(|(name, _)| name).collect(),
     };
-    let found = candidates.iter().find_map(|name| find_point(&group_store(&options.from, name), keys, &scratch, time_ms).transpose());
+    let found = candidates
+        .iter()
+        .find_map(|name| find_point(&group_store(&options.from, name), options.node.as_deref(), keys, &scratch, time_ms).transpose());
     let point = found.ok_or_else(|| ToolError::new(format!("{} has no restore point by {}", options.from, timestamp::show(time_ms))))??;
     let mut ends = Vec::new();
     for (name, _) in &point.markers {
@@ -84,22 +93,41 @@ fn parts_at(options: &RestoreOptions, keys: &Keyring, time_ms: u64) -> Result<Ve
     Ok(point.markers.into_iter().map(|(name, marker)| Part { name, backup: None, marker: Some(marker) }).collect())
 }
 
-/// Searches one group's backups, from the first that reaches `time_ms` backwards. Only the first group's log has restore points.
-fn find_point(address: &str, keys: &Keyring, scratch: &Path, time_ms: u64) -> Result<Option<RestorePoint>, ToolError> {
+/// Searches one group's backups, or those of the `wanted` node. Only the first group's log has restore points.
+fn find_point(
+    address: &str,
+    wanted: Option<&str>,
+    keys: &Keyring,
+    scratch: &Path,
+    time_ms: u64,
+) -> Result<Option<RestorePoint>, ToolError> {
     let store = Store::open(address)?;
     let all = catalogs(&store)?;
-    let mut by_time: Vec<&Catalog> = all.iter().filter(|catalog| catalog.is_of_member()).collect();
+    let nodes: BTreeSet<&str> = all.iter().map(|catalog| catalog.node.as_str()).collect();
+    let mut found = Vec::new();
+    for node in nodes.into_iter().filter(|node| wanted.is_none_or(|wanted| node.starts_with(wanted))) {
+        found.extend(find_point_of(&store, &all, node, keys, scratch, time_ms)?.map(|point| (point, node)));
+    }
+    found.sort_by_key(|(point, _)| point.time_ms());
+    require_one_timeline(&found.iter().map(|(point, node)| (point.forked_ms, (*node).to_owned())).collect(), "--node")?;
+    Ok(found.pop().map(|(point, _)| point))
+}
+
+/// Searches one node's backups, from the first that reaches `time_ms` backwards.
+fn find_point_of(
+    store: &Store,
+    all: &[Catalog],
+    node: &str,
+    keys: &Keyring,
+    scratch: &Path,
+    time_ms: u64,
+) -> Result<Option<RestorePoint>, ToolError> {
+    let mut by_time: Vec<&Catalog> = all.iter().filter(|catalog| catalog.node == node && catalog.is_of_member()).collect();
     by_time.sort_by_key(|catalog| catalog.clock_ms);
     by_time.truncate(by_time.partition_point(|catalog| catalog.clock_ms < time_ms) + 1);
     for base in by_time.into_iter().rev() {
-        let target = Target {
-            store: &store,
-            keys: keys.clone(),
-            base,
-            files: files(base, &all),
-            directory: DataDir::new(scratch),
-            raises_counters: false,
-        };
+        let target =
+            Target { store, keys: keys.clone(), base, files: files(base, all), directory: DataDir::new(scratch), counters: Counters::Keep };
         let notes = target.prepare().and_then(|()| target.notes().map_err(TrialError::into_error));
         fs::remove_dir_all(scratch).map_err(ToolError::step(format!("cannot delete {}", scratch.display())))?;
         if let Some(point) = notes?.iter().filter_map(|note| RestorePoint::from_note(note)).rfind(|point| point.time_ms() <= time_ms) {

@@ -9,6 +9,7 @@ use super::repair::{Strategy, repair};
 use crate::tests::Folder;
 use config::keyring::Keyring;
 use persistence::recovery::repair_marker;
+use persistence::timeline::Counters;
 use shards::key::PartitionId;
 use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
@@ -175,7 +176,7 @@ fn an_intact_directory_is_clean() {
     write_directory(scratch.path());
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4]));
     let inventory = read(scratch.path()).unwrap();
-    let refused = repair(inventory, Strategy::Truncate).unwrap_err();
+    let refused = repair(inventory, Strategy::Truncate, Counters::Raise).unwrap_err();
     assert_eq!(refused.0, "nothing to repair: the server can start on this directory");
 }
 
@@ -263,7 +264,7 @@ fn every_region_of_every_file_flipped_and_cut() {
 fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
     let before: Vec<(PathBuf, Vec<u8>)> = files(root).into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect();
     let is_unrepairable = !inventory.faults.is_empty() || !examine(&inventory).view.faults.is_empty();
-    let repaired = repair(inventory, Strategy::Truncate);
+    let repaired = repair(inventory, Strategy::Truncate, Counters::Raise);
     if is_unrepairable {
         assert!(repaired.is_err_and(|why| why.0.contains("restore it from a copy")), "{what}");
         assert!(before.iter().all(|(path, bytes)| fs::read(path).unwrap() == *bytes), "{what}: changed");
@@ -288,7 +289,7 @@ fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
     for (path, bytes) in &before {
         fs::write(path, bytes).unwrap();
     }
-    match repair(read(root).unwrap(), Strategy::Skip) {
+    match repair(read(root).unwrap(), Strategy::Skip, Counters::Raise) {
         Ok(_) => {
             let (verdict, skipped) = verdict_and_ends(root);
             assert!(verdict < Verdict::Damaged, "{what}");
@@ -303,7 +304,7 @@ fn truncate_ends_the_wal_and_reports_the_losses() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     flip(&log(scratch.path(), 0, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
     for words in [
         "entries 3 to 6 of generation 1 core 0 were durable but are unreadable: at least 4",
         "generation 1 core 0 ends with entry 2",
@@ -324,7 +325,7 @@ fn skip_omits_only_the_damaged_frame() {
     write_directory_in(scratch.path(), PartMode::Cut);
     // The second segment's first frame is core 0's part of the cross-shard command.
     flip(&log(scratch.path(), 0, 1), SEGMENT_HEADER_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip, Counters::Raise).unwrap();
     for words in ["skipped unreadable entries 4 to 4", ".log.damaged", "discarded its part of command 7 of core 0"] {
         assert!(report.contains(words), "{words}\n{report}");
     }
@@ -347,7 +348,7 @@ fn a_truncated_segment_is_damaged_until_repaired() {
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
     fs::write(&path, &fresh[..60 * 1024]).unwrap();
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Damaged, vec![4, 4]));
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
     assert!(report.contains("shorter than its preallocated 65536 bytes"), "{report}");
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
 }
@@ -374,7 +375,7 @@ fn repair_can_truncate_an_older_generation() {
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));
     flip(&log(scratch.path(), 1, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
     assert_eq!(verdict_and_ends(scratch.path()).0, Verdict::Damaged);
-    repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
+    repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap();
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 2, 2, 1]));
     assert_eq!(read(scratch.path()).unwrap().generation_next(), Generation(4));
 }
@@ -420,7 +421,7 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     assert_eq!(examine(&inventory).verdict(), Verdict::Clean, "every checksum is valid");
     let fatal_faults = examine(&inventory).replayed().unwrap().fatal_faults();
     let keys = inventory.keys.clone();
-    assert!(repair(inventory, Strategy::Skip).unwrap_err().0.contains(&fatal_faults[0].why));
+    assert!(repair(inventory, Strategy::Skip, Counters::Raise).unwrap_err().0.contains(&fatal_faults[0].why));
     let store = store.path().to_str().unwrap();
     crate::backup::create(scratch.path(), store, false).unwrap();
     assert!(crate::backup::verify(store, None, None, false).is_ok());
@@ -433,8 +434,8 @@ fn a_failing_entry_prevents_startup_until_repair_skips_it() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     write_stream(scratch.path(), stream(1, 1), PartMode::Held, &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
-    let refusal = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap_err().0;
+    let refusal = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap_err().0;
     assert!(refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"), "{refusal}");
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip, Counters::Raise).unwrap();
     assert!(report.contains("1 skipped") && report.contains("The server can now start"), "{report}");
 }

@@ -9,6 +9,7 @@ use config::args::{ServerOptions, Switch};
 use config::keyring::Keyring;
 use engine::runtime::server::{Server, ServerError};
 use netio::Backend;
+use persistence::timeline::Counters;
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, segment_of};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -215,7 +216,7 @@ fn damaged(image: &Path, file: &Path, places: &[usize]) -> Scratch {
 
 /// Repairs the directory, and returns whether keys were lost.
 fn try_repair(root: &Path, strategy: Strategy, all: u64, what: &str) -> bool {
-    match repair(read(root).unwrap(), strategy) {
+    match repair(read(root).unwrap(), strategy, Counters::Raise) {
         Ok(_) => {
             let keys = served(root).unwrap_or_else(|why| panic!("{what}, {strategy:?}: {why}"));
             assert!(keys <= all, "{what}, {strategy:?}: {keys} keys");
@@ -252,7 +253,7 @@ fn a_namespace_without_its_base_snapshot_needs_repair() {
     assert!(refusal.contains("depends on a snapshot"), "{refusal}");
     let report = examine(&read(scratch.path()).unwrap()).report();
     assert!(report.contains("of namespace 1 from") && report.contains("the server cannot start"), "{report}");
-    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap_or_else(|why| panic!("{}", why.0));
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate, Counters::Raise).unwrap_or_else(|why| panic!("{}", why.0));
     assert!(report.contains("writes to namespace 1 from entry"), "{report}");
     assert_eq!(served(scratch.path()), Ok(2), "the other namespace keeps its keys");
 }
@@ -280,9 +281,9 @@ fn an_encrypted_wal_is_checked_without_its_key_and_repaired_with_it() {
     let name = files_of(image.path()).into_iter().find(|path| path.to_string_lossy().contains("-c0001-")).unwrap();
     let scratch = damaged(image.path(), &name, &[place]);
     assert_eq!(examine(&read(scratch.path()).unwrap()).verdict(), Verdict::Damaged, "damage is detected without the key");
-    let refused = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap_err();
+    let refused = repair(read(scratch.path()).unwrap(), Strategy::Skip, Counters::Raise).unwrap_err();
     assert!(refused.0.contains("which was not given"), "{}", refused.0);
-    repair(Inventory::read(scratch.path(), keys).unwrap(), Strategy::Skip).unwrap();
+    repair(Inventory::read(scratch.path(), keys).unwrap(), Strategy::Skip, Counters::Raise).unwrap();
     let served = served_by(start_with(scratch.path(), encrypted()));
     assert!(served.as_ref().is_ok_and(|keys| (1..KEYS).contains(keys)), "{served:?}");
 }

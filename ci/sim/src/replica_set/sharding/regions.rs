@@ -1,7 +1,7 @@
 //! Three active-active regions: a sharded cluster whose partitions move, a replica set, and a single node.
 //!
 //! When the faults end, the regions must hold the same keys and their change indexes must be empty. At durability `batch`, no acknowledged
-//! write or increment may be lost, and no deleted key may return.
+//! write or increment may be lost, and no deleted key may return. Then the replica set forks, as in a restore, and rejoins.
 
 use super::super::clients::{History, Mix, Session};
 use super::super::linearizability::{Operation, Outcome};
@@ -10,6 +10,7 @@ use super::workload::TAGS;
 use super::{Cluster, MS, Report, run_cluster};
 use crate::{Client, MAIN};
 use netio::sim::{Rng, SimOptions};
+use persistence::timeline::{Counters, Timeline};
 use replication::{PeerSource, REGION_TAG, Role};
 use shards::stores::KeyRange;
 use shards::{Db, PartitionId, Shard, Slot};
@@ -33,7 +34,9 @@ pub fn run_regions(seed: u64, report: &mut Report) -> Result<(), String> {
             cluster.disturb_regions()?;
         }
         cluster.complete_move(1, &partitions)?;
-        cluster.check_regions()
+        cluster.check_regions()?;
+        cluster.world.report.replies += cluster.world.history.replies().count() as u64;
+        cluster.fork_and_rejoin()
     })
 }
 
@@ -123,7 +126,8 @@ impl Cluster {
                 self.run_for(2 * MS)?;
                 client.pump();
                 replies.extend(std::iter::from_fn(|| client.take_reply()).map(|reply| reply.to_string()));
-                if replies.len() == 2 && !replies[1].starts_with('-') {
+                // An earlier attempt to unlink may have succeeded without a reply.
+                if replies.len() == 2 && (!replies[1].starts_with('-') || replies[1].contains("has no link to")) {
                     return Ok(());
                 }
             }
@@ -144,6 +148,34 @@ impl Cluster {
         self.world.heal();
         self.correct_clocks();
         self.run_for(after_ns)
+    }
+
+    /// A fork outlasts the leader that knew of it, and its writes reach no other region, not even when it rejoins.
+    fn fork_and_rejoin(&mut self) -> Result<(), String> {
+        let [_, forked, survivor] = REGIONS.map(|groups| groups[0]);
+        let (node, leader) = self.leader(forked).ok_or("the region has no leader")?;
+        leader.shared.adopt_timeline(Timeline::default().forked(leader.machine.now().wall.0, Counters::Keep));
+        // The reply waits until all definitions are committed.
+        self.command(forked, DB, "REGION COUNTER count")?;
+        self.world.crash(node, true);
+        self.command(survivor, DB, "SET price real")?;
+        self.command(forked, DB, "SET price drill")?;
+        self.run_for(1000 * MS)?;
+        self.wait_for("separate prices", |cluster| cluster.has_prices(["real", "drill", "real"]))?;
+        self.correct_clocks();
+        for line in ["REGION UNLINK r0", "REGION UNLINK r2", "REGION NOCOUNTERS", "FLUSHDB"] {
+            self.command(forked, DB, line)?;
+        }
+        self.command(forked, EVICTING_DB, "REGION RESUME NOTHING-LOST")?;
+        self.define_region(1, self.groups.len() - 5)?;
+        self.wait_for("the surviving price", |cluster| cluster.has_prices(["real"; 3]))?;
+        self.check_regions()
+    }
+
+    fn has_prices(&self, prices: [&str; 3]) -> bool {
+        let has =
+            |shard: &Shard, price: &str| shard.peek(Db(DB), &shard.key(b"price"), 0).is_some_and(|found| found.value == price.as_bytes());
+        REGIONS.iter().zip(prices).all(|(groups, price)| self.shards_of(groups).any(|shard| has(shard, price)))
     }
 
     /// Keeps drift and jumps from adding up to the skew at which links pause.
@@ -174,7 +206,6 @@ impl Cluster {
             outcomes.push(self.compare_regions());
         }
         self.processes().flat_map(|(_, process)| process.cores()).for_each(|core| core.shard().check());
-        self.world.report.replies += self.world.history.replies().count() as u64;
         Ok(())
     }
 

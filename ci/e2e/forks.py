@@ -1,0 +1,181 @@
+"""A restored or copied directory does not pass as its original."""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+from collections.abc import Iterator
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.replica_set import TIMEOUT_S, ReplicaSet, wait_for
+from judge.server import Server
+
+BINARY = os.environ["COREWHEEL"]
+TIMELINE = "corewheel.timeline"
+
+
+def tool(*arguments: object, status: int = 0) -> str:
+    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+@contextlib.contextmanager
+def serve(directory: Path, *flags: str) -> Iterator[resp.Client]:
+    with Server([BINARY, "server"], extra=["--dir", str(directory), *flags]) as server, server.client() as client:
+        wait_for("recovery", lambda: isinstance(client.call("DBSIZE"), int) and (directory / TIMELINE).exists())
+        yield client
+
+
+def region(name: str) -> ReplicaSet:
+    return ReplicaSet(BINARY, 1, flags=["--region", name, "--durability", "batch"])
+
+
+def region_tool(group: ReplicaSet, *arguments: str, status: int = 0) -> str:
+    return tool("region", *arguments, "-p", group.leader().port, status=status)
+
+
+def link(own: ReplicaSet, other: ReplicaSet) -> None:
+    region_tool(own, "link", other.nodes[0].peer_address, "--counter", "hits")
+
+
+def send(source: ReplicaSet, target: ReplicaSet, price: bytes) -> None:
+    source.call("SET", "price", price)
+    wait_for("the price", lambda: target.call("GET", "price") == price)
+
+
+def replace_with_copy(directory: Path) -> None:
+    shutil.copytree(directory.rename(directory.with_suffix(".old")), directory)
+
+
+class Forks(unittest.TestCase):
+    def setUp(self) -> None:
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.store = self.root / "store"
+
+    def linked(self) -> tuple[ReplicaSet, ReplicaSet]:
+        eu, us = (self.enterContext(region(name)) for name in ("eu", "us"))
+        link(eu, us)
+        link(us, eu)
+        send(eu, us, b"first")
+        return eu, us
+
+    def expect_suspended(self, fork: ReplicaSet, other: ReplicaSet) -> None:
+        price = other.call("GET", "price")
+        fork.call("SET", "price", "fork")
+        wait_for("the warning", lambda: "link to region us is suspended" in fork.nodes[0].log())
+        [status] = json.loads(region_tool(fork, "status", "-o", "json", status=1))[0]["links"]
+        self.assertEqual((status["state"], status["sent"], other.call("GET", "price")), ("suspended", 0, price))
+
+    def test_a_restored_region_is_isolated_and_rejoins_without_taking_anything_back(self) -> None:
+        eu, us = self.linked()
+        eu.call("SET", "deleted", 1)
+        eu.call("INCR", "hits")
+        tool("backup", "create", "--dir", eu.nodes[0].dir, "--to", self.store)
+        restored = region("eu")
+        tool("restore", "--from", self.store, "--dir", restored.nodes[0].dir, "--keep-counters")
+        self.expect_suspended(self.enterContext(restored), us)
+        send(us, eu, b"last")
+        eu.call("DEL", "deleted")
+        eu.call("INCR", "hits")
+        wait_for("the last writes", lambda: us.call("MGET", "deleted", "hits") == [None, b"2"])
+
+        eu.nodes[0].kill()
+        link(us, restored)
+        wait_for("a refusal", lambda: "its link is suspended" in region_tool(us, "status"))
+        for line in ("REGION UNLINK us", "REGION NOCOUNTERS", "FLUSHDB"):
+            restored.call(*line.split())
+        link(restored, us)
+        restored.call("INCR", "hits")
+        expected = [b"last", None, b"3"]
+        wait_for("convergence", lambda: all(each.call("MGET", "price", "deleted", "hits") == expected for each in (restored, us)))
+
+    def test_a_copied_region_is_suspended_until_it_is_resumed(self) -> None:
+        eu, us = self.linked()
+        [node] = eu.nodes
+        node.kill()
+        replace_with_copy(node.dir)
+        node.start()
+        self.expect_suspended(eu, us)
+        self.assertIn("--nothing-lost", region_tool(eu, "resume", status=2))
+        region_tool(eu, "resume", "--nothing-lost", "--namespace", "1")
+        self.expect_suspended(eu, us)
+        region_tool(eu, "resume", "--nothing-lost")
+        wait_for("the retained write", lambda: us.call("GET", "price") == b"fork")
+        node.kill()
+        node.start()
+        send(eu, us, b"restarted")
+
+    def test_a_moved_follower_suspends_nothing(self) -> None:
+        group = self.enterContext(ReplicaSet(BINARY))
+        group.call("SINK", "CREATE", "sink", "")
+        node = group.followers()[0]
+        wait_for("the file", (node.dir / TIMELINE).exists)
+        node.kill()
+        replace_with_copy(node.dir)
+        node.start()
+        wait_for("the fork to end", lambda: "is a copy" in node.log() and '"forked_ms":0' in (node.dir / TIMELINE).read_text())
+        wait_for("the transfer", lambda: group.leader() is node or not group.call("REPLICASET", "TRANSFER-LEADER", node.peer_address))
+        self.assertIsInstance(node.call("SINK", "READ", "sink", ""), list)
+
+    def test_forks_archive_apart_from_the_original(self) -> None:
+        def archive(name: str) -> None:
+            with serve(self.root / name, "--archive", str(self.store), "--archive-every-s", "1") as client:
+                client.call("SET", "writer", name)
+                rounds = int(resp.info(client)["archive_rounds"])
+                wait_for("an upload", lambda: int(resp.info(client)["archive_rounds"]) > rounds + 1)
+
+        archive("original")
+        [original] = self.store.glob("?" * 32)
+        tool("restore", "--from", self.store, "--dir", self.root / "restored")
+        shutil.copytree(self.root / "original", self.root / "copied")
+        archive("restored")
+        archive("copied")
+        tool("backup", "prune", "--from", self.store, "--keep", 1)
+        restore = ("restore", "--from", self.store, "--dir", self.root / "again")
+        self.assertIn("3 directories; choose with --node", tool(*restore, status=2))
+        tool(*restore, "--node", original.name)
+        with serve(self.root / "again") as client:
+            self.assertEqual(client.call("GET", "writer"), b"original")
+
+    def test_a_restore_and_a_repair_reissue_no_revision(self) -> None:
+        data = self.root / "data"
+        with serve(data, "--durability", "batch") as client:
+            client.call("KV.PUT", "key", "kept")
+            tool("backup", "create", "--dir", data, "--to", self.store)
+            lost = [client.call("KV.PUT", "key", value)[0] for value in ("damage-here", "later", "last")]
+        [segment] = (path for path in data.glob("log/*.log") if b"damage-here" in path.read_bytes())
+        segment.write_bytes(segment.read_bytes().replace(b"damage-here", b"DAMAGE-HERE"))
+        for flags in ([], ["--keep-counters"]):
+            restored = self.root / f"restored{len(flags)}"
+            repaired = shutil.copytree(data, self.root / f"repaired{len(flags)}")
+            for command in (["restore", "--from", self.store, "--dir", restored], ["repair", "--truncate", repaired]):
+                self.assertIn("job IDs repeat" if flags else "continue above", tool(*command, *flags))
+            for directory in (restored, repaired):
+                with serve(directory) as client:
+                    watched = client.call("KV.WATCH", "key", "FROM", lost[0])
+                    revision = client.call("KV.PUT", "key", "new")[0]
+                    self.assertEqual(("COMPACTED" in str(watched), revision > max(lost)), (not flags, not flags), directory)
+
+    def test_the_stored_formats_open(self) -> None:
+        """The fixture was restored and resumed, and then flushed with one unread write. Unpacking copies it."""
+        subprocess.run(["tar", "-C", self.root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v6-forks.tar.xz"], check=True)
+        stored = json.loads((self.root / "data" / TIMELINE).read_text().splitlines()[0])["timeline"]
+        backup = tool("backup", "create", "--dir", self.root / "data", "--to", self.store, "--json")
+        self.assertIn(bytes(stored["backup_id"]).hex(), backup)
+        with serve(self.root / "data") as client:
+            self.assertEqual(client.call("KV.PUT", "key", "value")[0], stored["counter_floor"] + 1)
+            self.assertIn("SUSPENDED", client.call("SINK", "READ", "sink", ""))
+            client.call("REGION", "RESUME", "NOTHING-LOST")
+            self.assertEqual(client.call("SINK", "READ", "sink", "")[-1], [[b"unread", b"string", 0, 0, b"value"]])
+
+
+if __name__ == "__main__":
+    unittest.main()
