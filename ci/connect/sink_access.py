@@ -71,7 +71,7 @@ def tenant_with_tls_and_the_documented_privileges(source: Source) -> None:
         assert "warning" not in tenant("sink", "--once -n shop --prefix user:")
         pipeline(server, [["SELECT", "shop"], ["FLUSHDB"], ["SET", "user:2", "own"]])
         wait_for("the backlog", lambda: sinks(server)[0]["pending"] == 1)
-        assert "up to 1 changes" in tenant("sink", "--once -n shop --prefix user:", 1)
+        assert "its rows stay" in tenant("sink", "--once -n shop --prefix user:")
         call(server, "ACL", "SETUSER", "sink", "-info", "-namespace|info")
         source.sql("REVOKE CREATE ON SCHEMA public FROM app")
         call(server, "FLUSHDB")

@@ -1,12 +1,15 @@
-"""A sink reports what its table lacks, and does not share the table with another cluster."""
+"""A sink survives flushes, reports what its table lacks, and does not share the table with another cluster."""
 
-from connect._harness import Source, call, corewheel, crash, run
-from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, rows, sinks
+import subprocess
+
+from connect._harness import COREWHEEL, Source, call, corewheel, crash, run
+from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
 from judge.replica_set import wait_for
 from judge.server import Server
 
 ONCE = ("--prefix=k:", "--once")
 KEY_BYTES_MAX = 16 << 10
+SAVED_BYTES_MAX = 16 << 20
 TAKEOVER = "or is another cluster"
 CONFLICT = "another cluster writes"
 
@@ -15,27 +18,64 @@ def wait_backlog(server: Server, changes: int) -> None:
     wait_for("the backlog", lambda: [(sink["pending"], sink["copying_partitions"]) for sink in sinks(server)] == [(changes, 0)])
 
 
-def flushes_keep_rows_and_count_unread_changes(_: Source) -> None:
+def flushes_lose_no_unread_change(_: Source) -> None:
     database = Sqlite()
     with corewheel() as server:
-        for count, command in enumerate(["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"], 1):
-            call(server, "SET", f"k:{count}", "a")
+        for command in ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"]:
+            pipeline(server, [["SET", "k:deleted", 1], ["SET", "k:changed", 1]])
             connect("sink", database, server, *ONCE)
-            wait_backlog(server, 0)
+            pipeline(server, [["DEL", "k:deleted"], ["SET", "k:changed", command * 400_000], ["HSET", f"k:{command}", "f", "v"]])
+            expected = rows(database) | keys(server)
+            del expected[b"k:deleted"]
             call(server, *command.split())
-            log = connect("sink", database, server, *ONCE)
-            assert "--delete-on-flush" in log and "lost" not in log, log
+            call(server, "WAITAOF", 1, 0, 0)
+            crash(server)
+            wait_backlog(server, 3)
+            assert "--delete-on-flush" in connect("sink", database, server, *ONCE)
+            assert rows(database) == expected and not keys(server)
+            wait_backlog(server, 0)
+        call(server, "EVAL", "redis.call('SET', KEYS[1], 1) redis.call('FLUSHDB')", 1, "k:script")
+        pipeline(server, [["MULTI"], ["SET", "k:multi", 1], ["FLUSHALL"], ["EXEC"]])
+        connect("sink", database, server, *ONCE)
+        assert rows(database).keys() == expected.keys() | {b"k:script", b"k:multi"}
 
-            call(server, "DEL", f"k:{count}")
-            call(server, "SET", "k:unread", "a")
-            wait_backlog(server, 2)
-            # The first swap has left a key in database 1.
-            call(server, *command.replace("0 1", "0 2").split())
-            assert "up to 2 changes that the sink had not read are lost" in connect("sink", database, server, *ONCE, status=1)
-            assert len(rows(database)) == count
-        call(server, "ACL", "SETUSER", "default", "-region")
-        call(server, "FLUSHDB")
-        assert "counting them needs +region|status" in connect("sink", database, server, *ONCE, status=1)
+
+def a_flush_that_cannot_save_the_backlog_changes_no_shard(_: Source) -> None:
+    names = [f"k:{number}" for number in range(20)]
+    with corewheel(durable=False) as server, server.client() as client:
+        connect("sink", Sqlite(), server, *ONCE, "--name=behind")
+        pipeline(server, [*(["SET", name, 1] for name in names), ["SETRANGE", "k:large", SAVED_BYTES_MAX, "x"]])
+        for commands in (["FLUSHALL"], ["SWAPDB 1 0"], ["EVAL redis.call('FLUSHDB') 0"], ["MULTI", "FLUSHDB", "EXEC"]):
+            assert b"SINK DROP" in client.pipeline_raw([command.split() for command in commands])[-1], commands
+            assert client.call("EXISTS", *names) == len(names)
+        pipeline(server, [["SELECT", 1], ["FLUSHDB"], ["SELECT", 0], ["SINK", "DROP", "behind"], ["FLUSHALL"]])
+
+
+def a_restored_server_overwrites_no_row(_: Source) -> None:
+    def tool(*arguments: str) -> str:
+        return subprocess.run([COREWHEEL, *arguments], capture_output=True, text=True, check=True).stdout.strip()
+
+    database = Sqlite()
+    root = database.folder.name
+    backups = []
+    with corewheel("--dir", f"{root}/data", durable=False) as server:
+        # The first backup predates the sink.
+        for value in ("oldest", "old", "new"):
+            call(server, "SET", "k:1", value)
+            backups.append(tool("backup", "create", "--dir", f"{root}/data", "--to", f"{root}/store"))
+            connect("sink", database, server, *ONCE)
+        expected = keys(server)
+    for backup in backups[:2]:
+        tool("restore", "--from", f"{root}/store", "--backup", backup, "--dir", f"{root}/{backup}")
+        with corewheel("--dir", f"{root}/{backup}", durable=False) as restored:
+            assert "SUSPENDED" in connect("sink", database, restored, *ONCE, "--take-over", status=1)
+            assert rows(database) == expected
+    with corewheel("--dir", f"{root}/{backups[1]}", durable=False) as restored:
+        connect("load", database, restored, "--replace")
+        assert "restored" in sinks(restored)[0]["error"]
+        connect("sink", database, restored, "--prefix=k:", "--drop")
+        connect("sink", database, restored, *ONCE)
+        assert rows(database) == keys(restored) == expected
 
 
 def long_keys_are_counted(_: Source) -> None:
@@ -73,10 +113,12 @@ def a_cluster_stops_once_another_has_written_its_table(database: Database) -> No
         sink.wait_equal(server)
         wait_backlog(server, 0)
         call(other, "SET", "k:1", "other")
-        assert TAKEOVER in connect("sink", database, other, *ONCE)
+        assert "--take-over" in connect("sink", database, other, *ONCE, status=1)
+        assert rows(database) == keys(server)
+        assert TAKEOVER in connect("sink", database, other, *ONCE, "--take-over")
         call(server, "SET", "k:2", "retained")
         sink.wait_failure(CONFLICT)
-        connect("sink", database, server, *ONCE)
+        connect("sink", database, server, *ONCE, "--take-over")
         assert rows(database) == keys(server)
 
 
@@ -95,7 +137,9 @@ def a_table_that_is_being_written_is_refused(source: Source) -> None:
 
 run(
     [
-        flushes_keep_rows_and_count_unread_changes,
+        flushes_lose_no_unread_change,
+        a_flush_that_cannot_save_the_backlog_changes_no_shard,
+        a_restored_server_overwrites_no_row,
         long_keys_are_counted,
         lost_data_causes_a_warning,
         a_cluster_stops_once_another_has_written_its_table,

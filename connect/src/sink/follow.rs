@@ -11,8 +11,8 @@ use super::retry::retry;
 use super::table::Table;
 use super::{SinkOptions, registry};
 use crate::corewheel::cluster::Cluster;
-use crate::corewheel::partition;
 use crate::corewheel::resp::{Args, Reply};
+use crate::corewheel::{partition, scan};
 use crate::error::{Error, Result};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
         signal_hook::flag::register_conditional_shutdown(signal, (!is_continuous).into(), Arc::new(true.into()))?;
     }
     let mut was_registered = false;
+    let mut own_sink = None;
     let mut progress = Progress::default();
     let mut eviction = EvictionCheck::default();
     let mut gaps = Gaps::default();
@@ -53,7 +54,7 @@ pub(crate) fn run(options: &SinkOptions) -> Result<()> {
                 cluster,
                 name,
                 cursor,
-                own_sink: None,
+                own_sink: &mut own_sink,
                 options,
                 progress: &mut progress,
                 eviction: &mut eviction,
@@ -107,8 +108,8 @@ struct Session<'a> {
     name: String,
     /// Committed in the database.
     cursor: Vec<u8>,
-    /// The server's sink, once the table has had its cursor.
-    own_sink: Option<SinkId>,
+    /// The server's sink, once the table has had its cursor. It outlasts reconnections.
+    own_sink: &'a mut Option<SinkId>,
     options: &'a SinkOptions,
     progress: &'a mut Progress,
     eviction: &'a mut EvictionCheck,
@@ -159,7 +160,6 @@ impl Session<'_> {
             if !page.flushed.is_empty() && !self.options.delete_on_flush {
                 // The table may hold the only copy, and emptying a cache is routine.
                 log!("warning: the namespace was flushed or swapped, but its rows stay; --delete-on-flush would have deleted them");
-                self.gaps.check_flush(self.cluster, &self.name)?;
                 page.flushed.clear();
             }
             if starts_copy {
@@ -168,7 +168,7 @@ impl Session<'_> {
             let is_empty = page.cursor == self.cursor && page.changes.is_empty() && page.flushed.is_empty();
             if is_empty || registry::commit(&mut self.table, &self.cursor, &page)? {
                 self.cursor.clone_from(&page.cursor);
-                self.own_sink = sink;
+                *self.own_sink = sink;
                 self.progress.count(&page);
                 return Ok(page);
             }
@@ -184,14 +184,23 @@ impl Session<'_> {
     /// Fails on evidence of the latter. Returns false if a competing connector has taken over first.
     fn prepare_takeover(&mut self, sink: Option<SinkId>) -> Result<bool> {
         // This server still has its sink, so it has lost nothing.
-        if self.own_sink == sink {
+        if *self.own_sink == sink {
             return Err(self.shared_table());
         }
+        // A connector that has followed this server has seen it lose its data.
+        let is_allowed = self.options.take_over || self.own_sink.is_some() || !self.may_have_keys()?;
         for _ in 0..=LATE_COMMITS_MAX {
             sleep(STANDBY_INTERVAL);
             let previous = std::mem::replace(&mut self.cursor, registry::cursor(&mut self.table)?);
             if !self.is_cursor_foreign(sink) {
                 return Ok(false);
+            }
+            if previous == self.cursor && !is_allowed {
+                return Err(Error::Fatal(format!(
+                    "another cluster wrote {}, or this one has lost its data, so its keys could overwrite newer rows; \
+                    pass --take-over to go ahead, or run SINK DROP {} and use another --table",
+                    self.table.name, self.name
+                )));
             }
             if previous == self.cursor {
                 log!(
@@ -202,6 +211,19 @@ impl Session<'_> {
             }
         }
         Err(self.shared_table())
+    }
+
+    fn may_have_keys(&mut self) -> Result<bool> {
+        let mut has_keys = false;
+        let scanned = scan::keys(self.cluster, &scan::prefix_pattern(self.table.prefix, 0), |keys| {
+            has_keys |= !keys.is_empty();
+            Ok(())
+        });
+        match scanned {
+            // The user lacks `+scan`.
+            Err(Error::Fatal(_)) => Ok(true),
+            other => other.map(|()| has_keys),
+        }
     }
 
     fn shared_table(&self) -> Error {

@@ -34,6 +34,9 @@ pub(crate) struct SinkOptions {
     /// Let FLUSHDB, FLUSHALL and SWAPDB delete the rows, including those of evicted keys
     #[arg(long)]
     pub(super) delete_on_flush: bool,
+    /// Overwrite the rows although another cluster wrote them, or this one before it lost its data
+    #[arg(long)]
+    pub(super) take_over: bool,
     /// Remove the sink and exit; its rows stay
     #[arg(long, conflicts_with = "once")]
     pub(super) drop: bool,
