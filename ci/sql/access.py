@@ -170,7 +170,9 @@ class Access(unittest.TestCase):
         verified = {"hostaddr": LOOPBACK, "sslmode": "verify-full", "sslrootcert": ca}
         server.connect(host="old", **verified).close()
         self.assert_rejected(server, "only TLS", sslmode="disable")
-        settings = f"tls-cert-file {new[0]} tls-key-file {new[1]} tls-ca-cert-file {ca} tls-auth-clients-user CN"
+        for path in (*new, ca):
+            Path(f"{path}.bom").write_text(Path(path).read_text(), encoding="utf-8-sig", newline="\r\n")
+        settings = f"tls-cert-file {new[0]}.bom tls-key-file {new[1]}.bom tls-ca-cert-file {ca}.bom tls-auth-clients-user CN"
         self.assertEqual(engine.call("CONFIG", "SET", *settings.split()), b"OK")
         for name in ("app", "other"):
             engine.call("ACL", "SETUSER", name, "on", ">pw", "role=read-write")

@@ -48,7 +48,7 @@ fn load(settings: &TlsSettings) -> Result<Option<Tls>, Box<dyn Error>> {
     if setting("tls-cert-file").is_empty() || setting("tls-key-file").is_empty() {
         return Ok(None);
     }
-    let certificates = |name| CertificateDer::pem_file_iter(setting(name))?.collect::<Result<Vec<_>, _>>();
+    let certificates = |name| read_certificates(setting(name));
     #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but gives the same cipher suites as the engine")]
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let verifier = match setting("tls-auth-clients") {
@@ -62,6 +62,18 @@ fn load(settings: &TlsSettings) -> Result<Option<Tls>, Box<dyn Error>> {
     };
     let versions = if setting("tls-protocols").contains("1.2") { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions)?.with_client_cert_verifier(verifier);
-    let config = builder.with_single_cert(certificates("tls-cert-file")?, PrivateKeyDer::from_pem_file(setting("tls-key-file"))?)?;
+    let config =
+        builder.with_single_cert(certificates("tls-cert-file")?, PrivateKeyDer::from_pem_slice(&read_pem(setting("tls-key-file"))?)?)?;
     Ok(Some(Tls { config: config.into(), allows_certificate_login: setting("tls-auth-clients-user").eq_ignore_ascii_case("cn") }))
+}
+
+fn read_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, Box<dyn Error>> {
+    let pem = read_pem(path)?;
+    Ok(CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>()?)
+}
+
+/// A byte order mark would hide the file's first section from the parser.
+fn read_pem(path: &str) -> Result<Vec<u8>, String> {
+    let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+    Ok(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).to_vec())
 }
