@@ -25,3 +25,8 @@ ann: alter default privileges grant delete on tables to ann; drop schema closed;
 create role heir; grant usage on schema own to heir; grant select on own.later to ann; alter table own.later owner to heir;
 select has_table_privilege('heir', 'own.later', 'delete'), has_table_privilege('ann', 'own.later', 'select');
 drop schema own cascade; drop role heir;
+-- An index is built as the owner of its table.
+create table indexed (n int); insert into indexed values (1); alter table indexed owner to ann;
+create function only_ann(n int) returns int immutable language plpgsql as $$ begin assert current_user = 'ann'\; return n\; end $$;
+create index on indexed (only_ann(n)); create index concurrently on indexed (only_ann(-n)); reindex table indexed;
+begin; create index on indexed (n) where only_ann(n) > 0; select current_user = session_user; commit;

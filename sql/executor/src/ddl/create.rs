@@ -240,7 +240,7 @@ impl Editor {
         Ok(())
     }
 
-    fn act_as(&mut self, identity: crate::settings::Identity) -> Result<()> {
+    pub(super) fn act_as(&mut self, identity: crate::settings::Identity) -> Result<()> {
         self.context.session().variables().settings.set_identity(identity, true)?;
         self.context = self.context.scope.context();
         Ok(())

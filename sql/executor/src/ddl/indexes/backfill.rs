@@ -57,7 +57,12 @@ impl Backfill {
             keys = page.into_iter().map(|(key, _)| key).collect();
             unread.end = keys[keys.len() - 1].clone();
         }
-        self.add(&context, &rules.table, index, keys).await?;
+        // As in a plain build, the index's functions run as the table's owner.
+        let owner = context.borrowed_identity(&rules.table.owner);
+        scope.session.variables().settings.set_identity(owner, true)?;
+        let added = self.add(&scope.context(), &rules.table, index, keys).await;
+        scope.session.variables().settings.set_identity(context.settings.identity.clone(), true)?;
+        added?;
         Ok(Some(Self { unread: Some(unread), ..self }))
     }
 

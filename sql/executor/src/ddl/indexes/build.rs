@@ -23,9 +23,16 @@ struct Entries {
 }
 
 impl Editor {
-    /// The index must have new storage.
+    /// The index must have new storage. The table's owner chose its functions, so they get only that role's privileges.
     pub(super) async fn build_index(&mut self, table: &Table, index: &Index, options: IndexOptions) -> Result<()> {
         self.lock(table.oid).await?;
+        let caller = self.context.settings.identity.clone();
+        self.act_as(self.context.borrowed_identity(&table.owner))?;
+        let result = self.load_entries(table, index, options).await;
+        self.act_as(caller).and(result)
+    }
+
+    async fn load_entries(&self, table: &Table, index: &Index, options: IndexOptions) -> Result<()> {
         let (context, index) = (&*self.context, BoundIndex::new(&self.catalog(), table, index, options)?);
         let (wanted, mut entries, mut budget) = (index.wanted_columns(table), Entries::default(), context.budget());
         let (positions, mut row) =
