@@ -259,7 +259,7 @@ fn translate(error: &str) -> Error {
     let (prefix, message) = error.split_once(' ').unwrap_or((error, error));
     let code = match prefix {
         "ABORTED" | "CONFLICT" | "FUTUREREV" => return serialization_failure(message),
-        "COMPACTED" => return serialization_failure("the lease on the transaction's snapshot expired"),
+        "COMPACTED" => return snapshot_too_old(),
         "PENDING" => PENDING,
         "NOCLOCK" => NO_CLOCK,
         "DEADLOCK" => sqlstate::DEADLOCK_DETECTED,
@@ -272,6 +272,12 @@ fn translate(error: &str) -> Error {
         _ => sqlstate::SYSTEM_ERROR,
     };
     Error::new(code, message)
+}
+
+fn snapshot_too_old() -> Error {
+    serialization_failure("the snapshot is too old")
+        .with_detail("The row versions that it needs no longer fit in memory, or its lease expired.")
+        .with_hint("Retry the transaction. To keep more versions, raise maxmemory or disk-limit.")
 }
 
 pub(crate) fn serialization_failure(cause: &str) -> Error {

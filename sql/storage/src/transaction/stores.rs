@@ -38,6 +38,10 @@ impl Transaction {
         if database.is_distributed() {
             return Box::pin(self.write_distributed(writes.split(&catalog_places), reads, frees_memory, check)).await;
         }
+        // Only validation needs the snapshot, which may expire while the commit waits for a large one.
+        if reads.is_empty() {
+            self.state().snapshot = 0;
+        }
         let staged = self.stage(Place::HOME, writes, &reads, frees_memory, check).await?;
         self.commit_in_one_phase(staged, &reads).await
     }
