@@ -66,7 +66,7 @@ impl Tuning {
             min_columnar_rows: context.min_columnar_rows(),
             min_parallel_rows: context.hint("min_parallel_table_rows").parse().unwrap_or(f64::INFINITY),
             // An idle cursor would keep its workers from other queries.
-            workers: if context.is_suspendable() { 0 } else { workers.min(WORKERS_MAX) },
+            workers: if context.is_suspendable() || context.writes_on_demand() { 0 } else { workers.min(WORKERS_MAX) },
             work_bytes: work_bytes.min(context.memory().limit() / WORK_SHARE).max(WORK_BYTES_MIN),
             spill_bytes: parse_size(context.hint("temp_file_limit")),
         }

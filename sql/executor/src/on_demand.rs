@@ -35,6 +35,13 @@ struct Progress {
 }
 
 impl OnDemand {
+    /// Makes `rows` the result of a data-modifying `WITH` query. Returns another reader of them.
+    pub(crate) fn provide(&self, subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> RowStream {
+        let spool = Spool::new(subquery, rows, budget);
+        lock(&self.spools).insert(Arc::as_ptr(subquery).addr(), spool.clone());
+        spool.read()
+    }
+
     /// Keeps the statement running on demand for as long as its result is read.
     pub(crate) fn attach_to(self: Arc<Self>, mut batches: RowStream) -> RowStream {
         let batches = stream::poll_fn(move |task| {
@@ -56,22 +63,27 @@ impl Context {
         lock(&self.on_demand).strong_count() > 0
     }
 
+    /// Whether reading a `WITH` query may change rows, which only the statement's own thread can do.
+    #[doc(hidden)]
+    pub fn writes_on_demand(&self) -> bool {
+        self.compound.get().is_some() && self.is_on_demand()
+    }
+
     /// The rows of a subquery for these outer values, if they must not be computed before they are read.
     #[doc(hidden)]
     pub fn rows_on_demand(&self, subquery: &Arc<Subquery>, outer: &[Datum]) -> Option<RowStream> {
-        if !subquery.side_effects().any() {
-            return None;
-        }
         let on_demand = lock(&self.on_demand).upgrade()?;
+        let address = Arc::as_ptr(subquery).addr();
+        if !subquery.side_effects().any() {
+            // It may stand for a statement whose rows were provided.
+            return lock(&on_demand.spools).get(&address).cloned().map(Spool::read);
+        }
         if !outer.is_empty() {
             return Some(self.run_when_read(subquery.query.instantiate(&subquery.outer, outer)));
         }
         let mut spools = lock(&on_demand.spools);
-        let spool = spools.entry(Arc::as_ptr(subquery).addr()).or_insert_with(|| {
-            let rest = Some(self.run_when_read(subquery.query.clone()));
-            let progress = Progress { rows: Vec::new(), rest, budget: self.budget() };
-            Arc::new(Spool { _subquery: subquery.clone(), progress: progress.into() })
-        });
+        let spool =
+            spools.entry(address).or_insert_with(|| Spool::new(subquery, self.run_when_read(subquery.query.clone()), self.budget()));
         Some(spool.clone().read())
     }
 
@@ -86,6 +98,11 @@ impl Context {
 }
 
 impl Spool {
+    fn new(subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> Arc<Self> {
+        let progress = Progress { rows: Vec::new(), rest: Some(rows), budget };
+        Arc::new(Self { _subquery: subquery.clone(), progress: progress.into() })
+    }
+
     fn read(self: Arc<Self>) -> RowStream {
         let batches = stream::try_unfold((self, 0), |(spool, position)| async move {
             let rows = spool.rows_from(position).await?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::TryStreamExt;
 use sql_planner::effects::{Program, RowCheck};
 use sql_planner::side_effects::SideEffects;
 use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
@@ -10,14 +11,15 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Function, Result, Type};
 
 use crate::access::AccessPath;
-use crate::dml::{Insert, Merge, Modify, copied_columns};
+use crate::dml::{Compound, Handoff, Insert, Merge, Modify, copied_columns};
 use crate::explain::Stage;
 use crate::lookup::Lookup;
+use crate::on_demand::OnDemand;
 use crate::scope::Scope;
 use crate::select::{Attempt, Select};
 use crate::short::is_plain;
 use crate::syntax::{Name, Planned, column_reference};
-use crate::{Catalog, Context, Estimate, ExplainOptions, Field, Outcome, PlanNode, Rows, Tag};
+use crate::{Catalog, Context, Estimate, ExplainOptions, Field, Outcome, PlanNode, RowStream, Rows, Tag};
 
 /// A bound statement with its access paths.
 pub(crate) struct Plan {
@@ -37,7 +39,9 @@ pub(crate) struct Plan {
     effects: SideEffects,
     operation: Operation,
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
-    ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
+    ctes: Vec<(Arc<Operation>, Option<Arc<Subquery>>)>,
+    /// See [`Compound::must_interleave`].
+    is_interleaved: bool,
     generation: u64,
     scan_methods: crate::access::ScanMethods,
     search_path: Arc<[String]>,
@@ -71,20 +75,23 @@ impl Plan {
         let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
         let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty) || *ty == Type::Numeric);
         let statements = bound.modifying_ctes.iter().map(|cte| &cte.statement).chain([&bound.statement]);
+        // The target of `MERGE` is not among those of the statements.
+        let is_interleaved = merge.is_none() && Compound::must_interleave(catalog, statements.clone());
         let effects = statements
             .map(BoundStatement::side_effects)
             .chain(checks.iter().map(|checks| SideEffects::of_checks(checks)))
             .chain(merge.iter().map(|merge| merge.side_effects()))
             .collect();
         let mut checks = checks.into_iter();
-        let ctes = bound
-            .modifying_ctes
-            .into_iter()
-            .map(|cte| Ok((Operation::new(catalog, cte.statement, checks.next().unwrap_or_default())?, cte.result)));
+        let ctes = bound.modifying_ctes.into_iter().map(|cte| {
+            let is_streamed = is_interleaved && cte.result.is_some();
+            let operation = Operation::new(catalog, cte.statement, checks.next().unwrap_or_default(), is_streamed)?;
+            Ok((Arc::new(operation), cte.result))
+        });
         let (ctes, checks) = (ctes.collect::<Result<Vec<_>>>()?, checks.next().unwrap_or_default());
         let operation = match (bound.statement, merge) {
             (BoundStatement::Query(query), Some(merge)) => Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?)),
-            (statement, _) => Operation::new(catalog, statement, checks)?,
+            (statement, _) => Operation::new(catalog, statement, checks, false)?,
         };
         let mut indexes = bound.accesses.iter().filter_map(|access| catalog.table(access.relation)).flat_map(|table| &table.indexes);
         let matches_literals = indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
@@ -100,6 +107,7 @@ impl Plan {
             effects,
             operation,
             ctes,
+            is_interleaved,
             call,
             security: (context.settings.identity.role.clone(), context.settings.row_security),
             generation: catalog.generation,
@@ -195,7 +203,7 @@ impl Plan {
         let (command, count, rows) = if self.ctes.is_empty() {
             self.operation.run(context, demand).await?
         } else {
-            Box::pin(self.run_compound(context, demand)).await?
+            Box::pin(self.run_compound(context, demand, on_demand.as_deref())).await?
         };
         let rows = match (rows, on_demand) {
             (Rows::Stream(batches), Some(on_demand)) => Rows::Stream(on_demand.attach_to(batches)),
@@ -204,21 +212,26 @@ impl Plan {
         Ok((command, count, rows))
     }
 
-    /// As in PostgreSQL, the `WITH` queries that nothing reads run last, in reverse order.
-    async fn run_compound(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
+    /// As in PostgreSQL, the `WITH` queries that have not been read to their end are finished last, in reverse order.
+    async fn run_compound(&self, context: &Context, demand: Demand, on_demand: Option<&OnDemand>) -> Result<(&'static str, u64, Rows)> {
         let compound = context.compound.get_or_init(Default::default);
+        let mut unfinished = Vec::new();
         for (operation, result) in &self.ctes {
-            if let Some(result) = result {
-                let (.., rows) = operation.run(context, Demand::All).await?;
-                context.subqueries.provide(result, rows.collect(context).await?)?;
+            match (result, on_demand.filter(|_| self.is_interleaved)) {
+                (None, _) => unfinished.push(operation.clone().stream(context)),
+                (Some(result), Some(on_demand)) => {
+                    unfinished.push(on_demand.provide(result, operation.clone().stream(context), context.budget()))
+                }
+                (Some(result), None) => {
+                    let (.., rows) = operation.run(context, Demand::All).await?;
+                    context.subqueries.provide(result, rows.collect(context).await?)?;
+                }
             }
         }
         let (command, count, rows) = self.operation.run(context, demand).await?;
         let rows = rows.collect(context).await?;
-        for (operation, result) in self.ctes.iter().rev() {
-            if result.is_none() {
-                operation.run(context, Demand::All).await?;
-            }
+        while let Some(mut rest) = unfinished.pop() {
+            while rest.try_next().await?.is_some() {}
         }
         compound.finish(context).await?;
         Ok((command, count, Rows::Ready(rows)))
@@ -261,9 +274,9 @@ impl Plan {
 }
 
 impl Operation {
-    fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>) -> Result<Self> {
+    fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>, is_streamed: bool) -> Result<Self> {
         // A call may observe the rows that the statement has written so far.
-        let is_row_wise = (statement.side_effects() | SideEffects::of_checks(&checks)).calls;
+        let is_row_wise = is_streamed || (statement.side_effects() | SideEffects::of_checks(&checks)).calls;
         Ok(match statement {
             BoundStatement::Query(query) => Self::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() },
             BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert, checks, is_row_wise)?)),
@@ -307,6 +320,19 @@ impl Operation {
         Ok(PlanNode { title: format!("{operation} on {table}"), ..node })
     }
 
+    /// Runs a data-modifying `WITH` query as far as its result is read.
+    fn stream(self: Arc<Self>, context: &Context) -> RowStream {
+        let context = context.shared();
+        let handoff = Handoff::default();
+        handoff.clone().into_stream(async move {
+            match &*self {
+                Self::Insert(insert) => insert.run(&context, Some(handoff)).await.map(drop),
+                Self::Modify(modify) => modify.run(&context, Some(handoff)).await.map(drop),
+                Self::Query { .. } | Self::Merge(_) => Err(Error::unsupported("MERGE in WITH")),
+            }
+        })
+    }
+
     /// Returns the command tag, the number of rows changed, and the result.
     async fn run(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
         let (command, (count, rows)) = match self {
@@ -324,8 +350,8 @@ impl Operation {
                 };
                 return Ok(("SELECT", 0, rows));
             }
-            Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context)).await?),
-            Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context)).await?),
+            Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context, None)).await?),
+            Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context, None)).await?),
             Self::Merge(merge) => ("MERGE", (Box::pin(merge.run(context)).await?, Vec::new())),
         };
         Ok((command, count, Rows::Ready(rows)))

@@ -42,7 +42,7 @@ impl Locations {
     pub(super) async fn find(estimates: &Estimates<'_>, execution: &Execution) -> Result<Option<Self>> {
         let Execution { context, tuning, .. } = execution;
         // An idle cursor would keep its tasks from other queries.
-        if !context.stores().is_distributed() || !tuning.distribution || context.is_suspendable() {
+        if !context.stores().is_distributed() || !tuning.distribution || context.is_suspendable() || context.writes_on_demand() {
             return Ok(None);
         }
         if estimates.stored().map(|relation| relation.statistics.rows).sum::<f64>() < tuning.min_distributed_rows {

@@ -6,10 +6,11 @@ use std::collections::HashSet;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use sql_planner::BoundStatement;
 use sql_types::Result;
 
 use super::foreign_keys::{KeyChanges, enforce};
-use crate::{Context, lock};
+use crate::{Catalog, Context, lock};
 
 #[derive(Default)]
 pub(crate) struct Compound {
@@ -18,6 +19,22 @@ pub(crate) struct Compound {
 }
 
 impl Compound {
+    /// Whether a part must change each row only when a later one reads it, because a call in the reader could observe the order.
+    pub(crate) fn must_interleave<'a>(catalog: &Catalog, parts: impl Iterator<Item = &'a BoundStatement> + Clone) -> bool {
+        if !parts.clone().skip(1).any(|part| part.side_effects().calls) {
+            return false;
+        }
+        let mut targets = parts.filter_map(|part| match part {
+            BoundStatement::Query(_) => None,
+            BoundStatement::Insert(insert) => Some(insert.table.oid),
+            BoundStatement::Update(update) => Some(update.target.table.oid),
+            BoundStatement::Delete(delete) => Some(delete.target.table.oid),
+        });
+        // In one table, a part could replace a row between the moments at which another reads and writes it.
+        let mut roots = HashSet::new();
+        targets.all(|table| roots.insert(catalog.objects().ancestors(table).last()))
+    }
+
     pub(crate) async fn finish(&self, context: &Context) -> Result<()> {
         let changes = std::mem::take(&mut *lock(&self.key_changes));
         enforce(context, changes).await?;

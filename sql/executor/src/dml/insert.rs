@@ -8,7 +8,7 @@ use sql_planner::{Expr, InsertSource, OnConflict};
 use sql_types::{Datum, Result};
 
 use super::upsert::{Upsert, arbiters};
-use super::{Returning, Target, assigned_columns, default_values};
+use super::{Handoff, Returning, Target, assigned_columns, default_values};
 use crate::explain::Stage;
 use crate::plan::{Input, QueryPlan};
 use crate::rules::{Rules, uses_sequence};
@@ -83,13 +83,13 @@ impl Insert {
         (&self.rules.table.name, input)
     }
 
-    /// Returns the number of affected rows and the result of `RETURNING`.
-    pub(crate) async fn run(&self, context: &Context) -> Result<(u64, Vec<Row>)> {
+    /// Returns the number of affected rows and the result of `RETURNING`, unless `handoff` has taken that.
+    pub(crate) async fn run(&self, context: &Context, handoff: Option<Handoff>) -> Result<(u64, Vec<Row>)> {
         let update = self.upsert.as_ref().and_then(|(clause, _)| clause.update.as_ref());
         let (events, assigned) = update
             .map_or((&[Event::Insert][..], Vec::new()), |update| (&[Event::Insert, Event::Update], assigned_columns(&update.assignments)));
-        let (mut target, mut returning) =
-            (Target::new(context, self.rules.clone(), self.checks.clone(), events, assigned)?, Returning::new(context, &self.returning));
+        let mut target = Target::new(context, self.rules.clone(), self.checks.clone(), events, assigned)?;
+        let mut returning = Returning { handoff, ..Returning::new(context, &self.returning) };
         let upsert = self.upsert.as_ref().map(|(clause, arbiters)| Upsert::new(clause, arbiters));
         match &self.source {
             Source::Values(list) => {

@@ -9,6 +9,7 @@ mod copy;
 mod deferred;
 mod exclusion;
 mod foreign_keys;
+mod handoff;
 mod insert;
 mod merge;
 mod modify;
@@ -25,6 +26,7 @@ pub use self::copy::CopyIn;
 pub(crate) use self::copy::copied_columns;
 pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_rows};
 pub(crate) use self::foreign_keys::Link;
+pub(crate) use self::handoff::Handoff;
 pub(crate) use self::insert::Insert;
 pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;
@@ -40,19 +42,25 @@ struct Returning<'a> {
     count: u64,
     rows: Vec<Row>,
     budget: Budget,
+    /// Takes each row instead of `rows`.
+    handoff: Option<Handoff>,
 }
 
 impl<'a> Returning<'a> {
     fn new(context: &Context, exprs: &'a [Expr]) -> Self {
-        Self { exprs, count: 0, rows: Vec::new(), budget: context.budget() }
+        Self { exprs, count: 0, rows: Vec::new(), budget: context.budget(), handoff: None }
     }
 
     async fn add(&mut self, context: &Context, row: &[Datum]) -> Result<()> {
         self.count += 1;
         if !self.exprs.is_empty() {
             let values = context.values(self.exprs, row).await?;
-            self.budget.charge(&values)?;
-            self.rows.push(values);
+            if let Some(handoff) = &self.handoff {
+                handoff.send(values).await;
+            } else {
+                self.budget.charge(&values)?;
+                self.rows.push(values);
+            }
         }
         Ok(())
     }

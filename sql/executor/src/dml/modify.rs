@@ -9,7 +9,7 @@ use sql_planner::{Assignment, Expr};
 use sql_storage::{LockMode, LockWait, View};
 use sql_types::Result;
 
-use super::{Returning, Target, assign, assigned_columns};
+use super::{Handoff, Returning, Target, assign, assigned_columns};
 use crate::access::AccessPath;
 use crate::plan::{Input, QueryPlan};
 use crate::row_locks::lock_and_recheck;
@@ -80,12 +80,12 @@ impl Modify {
         (&self.rules.table.name, input)
     }
 
-    /// Returns the number of affected rows and the result of `RETURNING`.
-    pub(crate) async fn run(&self, context: &Context) -> Result<(u64, Vec<Row>)> {
+    /// Returns the number of affected rows and the result of `RETURNING`, unless `handoff` has taken that.
+    pub(crate) async fn run(&self, context: &Context, handoff: Option<Handoff>) -> Result<(u64, Vec<Row>)> {
         let (event, assigned) =
             self.assignments.as_ref().map_or((Event::Delete, Vec::new()), |assignments| (Event::Update, assigned_columns(assignments)));
-        let (mut target, mut returning) =
-            (Target::new(context, self.rules.clone(), self.checks.clone(), &[event], assigned)?, Returning::new(context, &self.returning));
+        let mut target = Target::new(context, self.rules.clone(), self.checks.clone(), &[event], assigned)?;
+        let mut returning = Returning { handoff, ..Returning::new(context, &self.returning) };
         if let Source::Table(path) = &self.source
             && self.rules.triggers.is_empty()
             && !self.rules.is_row_wise
