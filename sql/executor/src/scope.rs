@@ -1,6 +1,6 @@
 //! Where and when a statement runs, and the state that the statements of a session share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use sql_planner::Memory;
@@ -73,6 +73,8 @@ pub(crate) struct Variables {
     pub(crate) transaction_id: Option<i64>,
     /// The tables to which running statements write.
     pub(crate) writing: Vec<Oid>,
+    /// The kinds of change that the transaction has made outside its database, which a rollback must report.
+    pub(crate) lasting_changes: BTreeSet<&'static str>,
 }
 
 /// The state of [`Variables`] to which a rollback returns.
@@ -103,6 +105,7 @@ impl Variables {
             nested_changes,
             transaction_id: None,
             writing,
+            lasting_changes: BTreeSet::new(),
         }
     }
 

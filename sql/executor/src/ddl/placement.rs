@@ -83,6 +83,7 @@ impl Editor {
         for place in BTreeSet::from_iter(stored.map(|member| catalog.place_of(member))) {
             let partition = session.database.store.partition(place);
             session.instance.storage.pin((&session.user.name, origin), partition, group).await?;
+            session.variables().lasting_changes.insert("SET TABLESPACE");
             self.notice(format!("partition {partition} of the cluster is pinned to {}", group.unwrap_or("no group")));
         }
         Ok(())

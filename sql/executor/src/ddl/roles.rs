@@ -84,7 +84,9 @@ impl Editor {
         }
         let origin = crate::lock(&session.activity).client.unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
         self.transaction().finish_statement().await?;
-        session.instance.storage.set_password((&session.user.name, origin), name, password).await
+        session.instance.storage.set_password((&session.user.name, origin), name, password).await?;
+        session.variables().lasting_changes.insert("the change of a password");
+        Ok(())
     }
 
     pub(super) async fn grant_roles(&mut self, grant: &ast::GrantRoleStmt) -> Result<()> {

@@ -50,9 +50,7 @@ pub(crate) struct Fetched {
 impl Scope {
     /// Moves a cursor. Without `returns_rows`, it only counts them.
     pub(crate) async fn fetch(&self, name: &str, direction: Direction, returns_rows: bool) -> Result<Fetched> {
-        let take = |cursor: &mut Cursor| (cursor.number, cursor.columns.clone(), cursor.window.take());
-        let (number, columns, window) = self.session.variables().cursors.open.get_mut(name).map(take).ok_or_else(|| unknown(name))?;
-        let mut window = window.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "portal \"{name}\" cannot be run"))?;
+        let (number, columns, mut window) = self.session.variables().cursors.take_window(name)?;
         let (mut fetched, mut budget) = (Fetched { columns, count: 0, rows: Vec::new() }, self.memory.budget());
         let visit = |row: &Row| {
             fetched.count += 1;
@@ -60,10 +58,17 @@ impl Scope {
         };
         let _fetching = self.begin_fetch();
         window.fetch(direction, visit).await.map_err(without_restart)?;
-        if let Some(cursor) = self.session.variables().cursors.open.get_mut(name).filter(|cursor| cursor.number == number) {
-            cursor.window = Some(window);
-        }
+        self.session.variables().cursors.return_window(name, number, window);
         Ok(fetched)
+    }
+
+    /// Computes the remaining rows of a cursor that outlives its transaction.
+    pub(super) async fn complete_cursor(&self, name: &str) -> Result<()> {
+        let (number, _, mut window) = self.session.variables().cursors.take_window(name)?;
+        let _fetching = self.begin_fetch();
+        window.complete().await.map_err(without_restart)?;
+        self.session.variables().cursors.return_window(name, number, window);
+        Ok(())
     }
 }
 
@@ -111,6 +116,15 @@ impl Window {
         Ok(usize::try_from(self.position - self.discarded - 1).ok().and_then(|index| self.rows.get(index)))
     }
 
+    async fn complete(&mut self) -> Result<()> {
+        let Some(mut rest) = self.rest.take() else { return Ok(()) };
+        while let Some(batch) = rest.next_batch().await? {
+            batch.iter().try_for_each(|row| self.budget.charge(row))?;
+            self.rows.extend(batch);
+        }
+        Ok(())
+    }
+
     fn computed(&self) -> i64 {
         self.discarded + self.rows.len() as i64
     }
@@ -137,6 +151,27 @@ impl Cursors {
         self.open.insert(name.to_owned(), Cursor { number: self.declared, hold, columns, window: Some(window) });
         self.declared += 1;
         Ok(())
+    }
+
+    /// Also returns the cursor's number and columns.
+    fn take_window(&mut self, name: &str) -> Result<(u64, Arc<[Field]>, Window)> {
+        let cursor = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
+        let window = cursor.window.take().ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "portal \"{name}\" cannot be run"))?;
+        Ok((cursor.number, cursor.columns.clone(), window))
+    }
+
+    /// The cursor's own query may have closed it, or declared another of its name.
+    fn return_window(&mut self, name: &str, number: u64, window: Window) {
+        if let Some(cursor) = self.open.get_mut(name).filter(|cursor| cursor.number == number) {
+            cursor.window = Some(window);
+        }
+    }
+
+    /// The oldest cursor `WITH HOLD` whose query has not ended.
+    pub(super) fn next_incomplete(&self) -> Option<String> {
+        let is_running = |cursor: &Cursor| cursor.window.as_ref().is_some_and(|window| window.rest.is_some());
+        let incomplete = self.open.iter().filter(|(_, cursor)| cursor.hold && is_running(cursor));
+        incomplete.min_by_key(|(_, cursor)| cursor.number).map(|(name, _)| name.clone())
     }
 
     pub(crate) fn columns(&self, name: &str) -> Option<Arc<[Field]>> {

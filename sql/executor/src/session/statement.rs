@@ -143,8 +143,9 @@ impl Session {
         }
         context.transaction().finish_statement().await?;
         let outcome = match destination {
-            Destination::Cursor { hold: false, .. } => open_cursor(plan, context).await?,
-            Destination::Cursor { .. } => run_to_end(plan, context).await?,
+            // The commit would compute all its rows anyway, and only side effects show when that happens.
+            Destination::Cursor { hold: true, .. } if !plan.can_defer_effects() => run_to_end(plan, context).await?,
+            Destination::Cursor { .. } => open_cursor(plan, context).await?,
             _ => plan.run(context).await?,
         };
         match (destination, outcome) {
@@ -198,7 +199,9 @@ impl Session {
         let mut other = Session::connect(&session.instance, login).await?;
         other.open();
         ddl::execute(&mut other.scope, statement, command).await?;
-        other.sync().await.map(|()| Outcome::done(command))
+        other.sync().await?;
+        session.variables().lasting_changes.insert("the change of privileges on another database");
+        Ok(Outcome::done(command))
     }
 
     pub(super) async fn describe(&mut self, source: Arc<Source>) -> Result<Arc<Prepared>> {

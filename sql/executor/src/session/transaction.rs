@@ -90,6 +90,10 @@ impl Session {
             }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
+            let lasting_changes = std::mem::take(&mut self.scope.session.variables().lasting_changes);
+            for change in lasting_changes {
+                self.scope.session.notify("WARNING", error!(FEATURE_NOT_SUPPORTED, "the rollback did not undo {change}"));
+            }
             self.end_transaction().await;
         }
     }
@@ -222,16 +226,10 @@ impl Session {
     }
 
     async fn verify_and_commit(&mut self) -> Result<()> {
-        let has_checks = !self.scope.session.variables().deferred.is_empty();
-        if has_checks || self.scope.transaction.is_large() {
+        if self.scope.transaction.is_large() {
             leave_io_thread().await;
         }
-        if has_checks {
-            self.scope.transaction.start_statement();
-            self.scope.session.variables().deferred.set_timing(None, false);
-            self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
-        }
-        self.adopt_changes();
+        self.finish_deferred_work().await?;
         if self.scope.session.temporary_schema.get().is_some() {
             Box::pin(self.apply_commit_actions()).await?;
         }
@@ -248,6 +246,24 @@ impl Session {
         Ok(())
     }
 
+    /// Runs the deferred checks and completes the cursors `WITH HOLD`, whose side effects can defer further checks.
+    async fn finish_deferred_work(&mut self) -> Result<()> {
+        loop {
+            let has_checks = !self.scope.session.variables().deferred.is_empty();
+            if has_checks {
+                leave_io_thread().await;
+                self.scope.transaction.start_statement();
+                self.scope.session.variables().deferred.set_timing(None, false);
+                self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
+            }
+            self.adopt_changes();
+            let Some(cursor) = self.scope.session.variables().cursors.next_incomplete() else { return Ok(()) };
+            leave_io_thread().await;
+            self.scope.transaction.start_statement();
+            self.scope.interrupt.run(Box::pin(self.scope.complete_cursor(&cursor))).await?;
+        }
+    }
+
     /// Lets a procedure or `DO` block end the transaction, unless that belongs to a block or to several statements.
     pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
         (self.status() == Status::Idle && !self.in_batch).then_some(self)
@@ -262,6 +278,7 @@ impl Session {
             variables.settings.end_transaction();
             (variables.deferred, variables.transaction_id) = Default::default();
             variables.locks.of_transaction.clear();
+            variables.lasting_changes.clear();
             variables.locks.take_released()
         };
         for holder in released {
