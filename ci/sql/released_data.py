@@ -7,8 +7,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.released import RELEASES, is_query, member_flags, serve, unpack
-from judge.replica_set import reserve_ports
-from judge.sql import Endpoint
+from judge.replica_set import reserve_ports, wait_for
+from judge.sql import Endpoint, outcome
 
 
 class ReleasedData(unittest.TestCase):
@@ -25,6 +25,28 @@ class ReleasedData(unittest.TestCase):
             with self.subTest(release=archive.parent.name), tempfile.TemporaryDirectory() as scratch:
                 expected = unpack(archive, Path(scratch))
                 self.check_queries(Path(scratch, "standalone"), expected["flags"], expected["queries"])
+
+    def test_new_definitions_wait_for_the_upgrade_to_be_finalized(self) -> None:
+        scratch = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        unpack(RELEASES / "9c5a79c/services.tar.xz", scratch)
+        endpoint = Endpoint(reserve_ports())
+        server = self.enterContext(serve(scratch / "member", 2, *member_flags(), "--sql-port", str(endpoint.port)))
+        session = self.enterContext(endpoint.wait_ready())
+        session.execute("""CREATE EXTENSION IF NOT EXISTS citext; CREATE SCHEMA s; CREATE TABLE s.t (name citext, data bytea);
+            CREATE FUNCTION s.f() RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE VIEW s.old AS SELECT max(name) FROM s.t;
+            REVOKE ALL ON s.t FROM PUBLIC; GRANT ALL ON s.t TO CURRENT_USER; SELECT strpos(name, 'a') FROM s.t""")
+        statements = [
+            "CREATE INDEX ON s.t (strpos(name, 'a'))",
+            "CREATE VIEW s.new AS SELECT max(data) FROM s.t",
+            *(f"REVOKE ALL ON {target} FROM CURRENT_USER" for target in ("s.t", "FUNCTION s.f", "SCHEMA s")),
+            "ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM CURRENT_USER",
+        ]
+        for sql in statements:
+            self.assertEqual(outcome(session, sql), "55000", sql)
+        self.enterContext(server.client(timeout=60)).call("REPLICASET", "FINALIZE-UPGRADE")
+        wait_for("the new level", lambda: outcome(session, statements[0]) == "CREATE INDEX")
+        for sql in statements[1:]:
+            session.execute(sql)
 
     def archives(self, name: str) -> list[Path]:
         found = sorted(RELEASES.glob(f"*/{name}"))

@@ -67,6 +67,7 @@ def consumers(query: str) -> dict[str, list[str]]:
         "ANY": [f"SELECT 2 < ANY ({query})"],
         "cursor": [f"DECLARE c CURSOR FOR {query}", *TRACES, "FETCH 1 c", "MOVE 2 c"],
         "SQL function": [f"CREATE FUNCTION f() RETURNS int LANGUAGE sql AS $${query}$$", "SELECT f()"],
+        "set function": [f"CREATE FUNCTION f() RETURNS SETOF int LANGUAGE sql AS $${query}$$", "SELECT f() LIMIT 2"],
         "INTO": function(f"{query} INTO n; GET DIAGNOSTICS n = ROW_COUNT"),
         "FOR": function(f"FOR n IN {query} LOOP PERFORM visit(-n); EXIT WHEN n >= 12; END LOOP"),
         "FOR over a cursor": function("FOR r IN c LOOP n := r.id; EXIT WHEN n >= 2; END LOOP", f"c CURSOR FOR {query};"),
@@ -134,6 +135,48 @@ class SideEffects(unittest.TestCase):
     def test_a_cursor_writes_with_the_definitions_of_the_fetch(self) -> None:
         declare = "DECLARE c CURSOR FOR SELECT visit(id) FROM job"
         self.compare(["BEGIN", declare, "FETCH 1 c", "ALTER TABLE log ADD CHECK (id < 3)", "FETCH 1 c", "TABLE log", "FETCH 1 c"])
+
+    def test_a_held_cursor_computes_its_other_rows_at_the_commit(self) -> None:
+        for effect, end in itertools.product(EFFECTS, ["COMMIT", "ROLLBACK", "CLOSE c; COMMIT"]):
+            declare = f"DECLARE c NO SCROLL CURSOR WITH HOLD FOR SELECT id FROM job WHERE id < 6 AND {effect}"
+            with self.subTest(effect, end=end):
+                self.compare(["BEGIN", declare, "FETCH 2 c", *TRACES, "SELECT visit(0)", end, "FETCH 2 c", "CLOSE ALL"])
+        self.compare(["DECLARE c CURSOR WITH HOLD FOR SELECT visit(id) FROM job", "FETCH 2 c", "CLOSE c"])
+        self.compare(["BEGIN", "DECLARE c CURSOR WITH HOLD FOR SELECT visit(6 / (3 - id)) FROM job", "COMMIT", "FETCH 1 c"])
+
+    def test_a_set_function_is_lazy_only_in_a_select_list(self) -> None:
+        body = "SELECT visit(-n); SELECT id, current_setting('app.a') FROM job WHERE id <= n AND visit(id) FOR UPDATE"
+        create = f"CREATE FUNCTION f(n int) RETURNS TABLE (id int, a text) STRICT SET app.a = 'inner' LANGUAGE sql AS $${body}$$"
+        for script in [
+            ["SELECT * FROM f(5) LIMIT 1"],
+            ["SELECT f(n)::text, visit(100), current_setting('app.a') FROM unnest(ARRAY[2, NULL, 0, 5]) n LIMIT 4"],
+            ["SELECT f(2)::text, f(3)::text"],
+            ["INSERT INTO log (id) SELECT 100 + (f(3)).id"],
+            ["DECLARE c CURSOR FOR SELECT f(9)::text", "FETCH 1 c", *TRACES, "FETCH 2 c"],
+        ]:
+            with self.subTest(script[0]):
+                self.compare(["BEGIN", "SET LOCAL app.a = 'outer'", create, *script])
+
+    def test_dml_in_with_changes_each_row_when_it_is_read(self) -> None:
+        changes = [
+            "INSERT INTO job SELECT -id, nextval('counter') FROM generate_series(1, 4) id",
+            "UPDATE job SET state = nextval('counter') WHERE id < 5 AND visit(-id)",
+            "DELETE FROM job WHERE id < 5",
+        ]
+        readers = [
+            "SELECT state, nextval('counter'), jobs() FROM changed",
+            "SELECT visit(id) FROM changed LIMIT 2",
+            "SELECT jobs() WHERE EXISTS (TABLE changed)",
+            "SELECT jobs(), (SELECT count(*) FROM changed), jobs()",
+            "SELECT 1 / (3 - abs(id)), pg_try_advisory_lock(abs(id)) FROM changed",
+            "INSERT INTO log (id) SELECT jobs() FROM changed",
+            ", logged AS (INSERT INTO log (id) SELECT jobs() FROM changed RETURNING id) TABLE logged LIMIT 1",
+        ]
+        self.compare(["CREATE FUNCTION jobs() RETURNS int8 LANGUAGE sql AS 'SELECT sum(1 + state) FROM job'"])
+        for change, reader in itertools.product(changes, readers):
+            with self.subTest(change, reader=reader):
+                sql = f"WITH changed AS ({change} RETURNING *) {reader}"
+                self.compare(["BEGIN", "SAVEPOINT s", sql, "SELECT jobs()", *TRACES, "ROLLBACK TO s"])
 
     def test_a_routine_opens_a_cursor_on_its_own_writes(self) -> None:
         body = "UPDATE job SET state = 7 WHERE id = 3; OPEN c FOR SELECT id FROM job WHERE state = 7 FOR UPDATE; FETCH c INTO n"

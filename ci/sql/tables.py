@@ -22,7 +22,7 @@ from judge.sql import Connection, Postgres, SqlServer, outcome
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
 # The fixtures of each storage format, with the suffix of their scripts.
-FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "2_owners": "_v2_owners", "3": "_v3"}
+FORMATS = {"1": "", "2": "_v2", "2_columns": "_v2_columns", "3": "_v3", "4": "_v4"}
 QUICK = "--quick" in sys.argv
 # The OIDs of the types that are not built in differ between servers.
 USER_TYPES = 10_000
@@ -166,6 +166,16 @@ class Tables(unittest.TestCase):
         session.execute("CREATE TABLE t (k int, v text); INSERT INTO t VALUES (1, 'old')")
         session.execute("ALTER TABLE t DROP v, ADD v int DEFAULT 7, ALTER v DROP DEFAULT; INSERT INTO t VALUES (2)")
         self.assertEqual(session.execute("SELECT * FROM t ORDER BY k").fetchall(), [(1, 7), (2, None)])
+
+    def test_a_rollback_reports_what_it_cannot_undo(self) -> None:
+        session, _ = self.database("lasting")["admin"]
+        notices: list[str | None] = []
+        session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        for sql in ["CREATE USER kept PASSWORD 'a'", "BEGIN; ROLLBACK", "BEGIN; ALTER USER kept PASSWORD 'b'; ROLLBACK"]:
+            session.execute(sql)
+        session.execute("BEGIN; GRANT CONNECT ON DATABASE postgres TO ann; ROLLBACK")
+        changes = ["a password", "privileges on another database"]
+        self.assertEqual(notices, [f"the rollback did not undo the change of {change}" for change in changes])
 
     def test_startup_options(self) -> None:
         options = r"-c search_path=a,\ b --lock-timeout=2s -capp.name=x"

@@ -9,7 +9,7 @@ use sql_planner::objects::{Object, Objects};
 use sql_planner::schema::{Database, Oid, Privilege, Table};
 use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_storage::{Transaction, User};
-use sql_types::{Datum, Error, Result};
+use sql_types::{Datum, Error, Function, Result};
 
 use crate::dml::{AfterEvents, Compound};
 use crate::explain::Meter;
@@ -213,6 +213,14 @@ impl Context {
         Ok(table)
     }
 
+    pub(crate) fn require_level_6(&self, feature: &str) -> Result<()> {
+        if self.session().database.store.is_level_6() {
+            return Ok(());
+        }
+        let error = error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{feature} needs feature level 6");
+        Err(error.with_hint("Upgrade every node, then run `corewheel cluster finalize-upgrade`."))
+    }
+
     /// What the scalar evaluator needs.
     pub fn eval(&self) -> sql_planner::Context<'_> {
         sql_planner::Context { env: self, parameters: &self.parameters }
@@ -296,6 +304,10 @@ impl sql_planner::Catalog for Context {
         let applies =
             |object: &&Arc<Object>| object.policy().is_some_and(|policy| policy.roles.iter().any(|named| self.inherits(role, named)));
         Ok(Some(self.catalog().objects().of_relation(table.oid).filter(applies).cloned().collect()))
+    }
+
+    fn check_storable(&self, function: &Function) -> Result<()> {
+        if function.needs_level_6() { self.require_level_6(&format!("storing this call of {}", function.name)) } else { Ok(()) }
     }
 
     fn variables(&self) -> Option<&dyn Variables> {

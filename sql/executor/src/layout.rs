@@ -30,6 +30,8 @@ pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// Has tables outside the home store.
 pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
+/// Has privileges that were revoked from an owner, and options of schemas, which hold them.
+pub(crate) const OWNER_PRIVILEGES_FORMAT: u32 = 4;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;

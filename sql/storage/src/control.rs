@@ -9,9 +9,12 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::{Builder, Handle};
+
+/// The highest feature level that makes a difference to this process.
+pub(crate) const LATEST_LEVEL: u64 = 6;
 
 /// A user of the server who may use SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +51,8 @@ pub struct Storage(Arc<Shared>);
 struct Shared {
     config: Arc<Config>,
     client: u64,
-    is_level_4: Arc<AtomicBool>,
+    /// The highest feature level that the cluster is known to have reached.
+    level: Arc<AtomicU64>,
     node: Link,
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
@@ -69,7 +73,7 @@ impl Storage {
         Ok(Storage(Arc::new(Shared {
             config,
             client,
-            is_level_4: Arc::default(),
+            level: Arc::default(),
             node,
             leader,
             databases: Mutex::default(),
@@ -80,19 +84,20 @@ impl Storage {
 
     /// The database in the store of this name, which exists from its first write.
     pub fn database(&self, store: &str) -> Database {
-        let Shared { config, client, is_level_4, databases, renewals, .. } = &*self.0;
+        let Shared { config, client, level, databases, renewals, .. } = &*self.0;
         let mut databases = lock(databases);
         if !databases.contains_key(store) {
             databases.retain(|_, database| database.is_in_use());
         }
-        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, is_level_4, renewals)).clone()
+        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, level, renewals)).clone()
     }
 
-    /// Finds out whether every engine of the cluster understands the requests of feature level 4. The level never falls.
+    /// Finds out the cluster's feature level, which never falls.
     #[doc(hidden)]
     pub async fn check_feature_level(&self) -> Result<()> {
-        if !self.0.is_level_4.load(Ordering::Relaxed) && self.call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"])).await?.unsigned()? >= 4 {
-            self.0.is_level_4.store(true, Ordering::Relaxed);
+        if self.0.level.load(Ordering::Relaxed) < LATEST_LEVEL {
+            let level = self.call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"])).await?.unsigned()?;
+            self.0.level.fetch_max(level, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -109,7 +114,7 @@ impl Storage {
     #[doc(hidden)]
     pub async fn scram_verifier(&self, user: &str) -> Result<Option<String>> {
         self.check_feature_level().await?;
-        if !self.0.is_level_4.load(Ordering::Relaxed) {
+        if self.0.level.load(Ordering::Relaxed) < 4 {
             return Ok(None);
         }
         self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "SCRAM", user]).request()], Delivery::Exclusive).await?.optional(Reply::text)
@@ -125,7 +130,8 @@ impl Storage {
                 .await
         };
         let mut rules = Args::of(&["ACL", "SETUSER", user, "resetpass", &format!("#{}", crate::scram::verifier(password))]);
-        if self.known_user(user).is_none() {
+        // The cached list lacks a user who was just created.
+        if self.users().await?.iter().all(|known| known.name != user) {
             if !matches!(run(Args::of(&["ACL", "GETUSER", user])).await?, Reply::Null) {
                 return Err(Error::new(
                     sqlstate::DUPLICATE_OBJECT,

@@ -32,7 +32,7 @@ struct Shared {
     config: Arc<Config>,
     client: u64,
     renewals: Handle,
-    is_level_4: Arc<AtomicBool>,
+    level: Arc<AtomicU64>,
     /// Whether it is known to have several stores. Until then, any key is in the home store.
     is_distributed: AtomicBool,
     home: Arc<Store>,
@@ -66,12 +66,12 @@ fn next_number() -> u64 {
 }
 
 impl Database {
-    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, is_level_4: &Arc<AtomicBool>, renewals: &Handle) -> Database {
+    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, level: &Arc<AtomicU64>, renewals: &Handle) -> Database {
         let shared = Arc::new(Shared {
             config: config.clone(),
             client,
             renewals: renewals.clone(),
-            is_level_4: is_level_4.clone(),
+            level: level.clone(),
             is_distributed: AtomicBool::new(false),
             home: Arc::new(Store::new(config, name.to_owned())),
             others: Mutex::default(),
@@ -132,7 +132,13 @@ impl Database {
     /// Whether every node of the cluster is at feature level 4.
     #[doc(hidden)]
     pub fn is_level_4(&self) -> bool {
-        self.0.is_level_4.load(Ordering::Relaxed)
+        self.0.level.load(Ordering::Relaxed) >= 4
+    }
+
+    /// The same for level 6.
+    #[doc(hidden)]
+    pub fn is_level_6(&self) -> bool {
+        self.0.level.load(Ordering::Relaxed) >= 6
     }
 
     pub(crate) fn is_in_use(&self) -> bool {

@@ -131,7 +131,7 @@ fn expand(functions: &[Option<Function>], is_numbered: bool, mut args: &[Datum],
         let own;
         (own, args) = args.split_at(function.as_ref().map_or(1, |function| function.args.len()));
         let (rows, width): (Rows, _) = match function {
-            Some(function) => (function.rows(own, context)?, function.columns().len()),
+            Some(function) => (context.rows_of_call(function, own)?, function.columns().len()),
             None => (Box::new(std::iter::once(Ok(own.to_vec()))), 1),
         };
         sets.push((rows.fuse(), width));
@@ -180,6 +180,7 @@ impl Frame {
         }
         // Small batches at first, because a `LIMIT` may need few rows and each may take a query.
         let mut max_rows = if matches!(action, Action::Lateral(..)) { 1 } else { batch::MAX_ROWS };
+        let is_lazy = matches!(&action, Action::Expand(functions, _) if functions.iter().flatten().any(Function::is_lazy));
         let output = produce(|sink| async move {
             let (mut reader, mut pending, needs_io) = (RowReader::new(&exprs), Pending::default(), exprs.iter().any(Expr::needs_io));
             while let Some(batch) = input.try_next().await? {
@@ -201,7 +202,7 @@ impl Frame {
                         pending.bytes += row.as_deref().map_or(0, row_size);
                         pending.rows.push(row?);
                         pending.sources.push(source as u32);
-                        if pending.rows.len() >= max_rows || pending.bytes >= batch::MAX_BYTES {
+                        if is_lazy || pending.rows.len() >= max_rows || pending.bytes >= batch::MAX_BYTES {
                             sink.send(pending.take(&kept, &added)?).await;
                             max_rows = batch::MAX_ROWS.min(2 * max_rows);
                         }

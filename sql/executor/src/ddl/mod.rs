@@ -158,6 +158,9 @@ impl Editor {
 
     async fn save_object(&mut self, object: Object) -> Result<()> {
         self.use_second_format().await?;
+        if !object.revoked_from_owner.is_empty() {
+            self.use_owner_privileges_format().await?;
+        }
         Box::pin(self.lock_object(&object)).await?;
         self.touch(object.relation).await?;
         self.transaction().put(layout::catalog_key(record::OBJECT, object.oid), layout::encode_record(&object)?)?;

@@ -114,20 +114,34 @@ impl<'a> Interpreter<'a> {
 
     /// Runs a body in SQL, whose last statement gives the result.
     pub(super) fn run_sql(&mut self, program: &Program, result: Type, returns_set: bool) -> Result<Datum> {
-        let mut last = Executed::default();
-        let mut statements = sql_statements(program).peekable();
-        while let Some((line, sql)) = statements.next() {
-            (self.line, self.result) = (line, result);
-            let gives_one_value = statements.peek().is_none() && !returns_set && result != Type::Void;
-            last = self.run_sql_statement(sql, None, if gives_one_value { Consumer::FirstRows(1) } else { Consumer::AllRows })?;
-        }
+        let gives_one_value = !returns_set && result != Type::Void;
+        let mut last = self.run_sql_body(program, if gives_one_value { Consumer::FirstRows(1) } else { Consumer::AllRows })?;
         if result == Type::Void {
             return Ok(if returns_set { Vec::new().into() } else { Datum::Null });
         }
-        let columns = last.columns.take().filter(|columns| fits(columns, result)).ok_or_else(|| mismatch(result))?;
-        let mut values =
-            self.result_rows(&columns, std::mem::take(&mut last.rows).into_iter().take(if returns_set { usize::MAX } else { 1 }))?;
+        if gives_one_value {
+            last.rows.truncate(1);
+        }
+        let mut values = self.take_values(&mut last, result)?;
         Ok(if returns_set { values.into() } else { values.pop().into() })
+    }
+
+    /// Runs the statements of a SQL function, and returns the result of the last, which `consumer` reads.
+    pub(super) fn run_sql_body(&mut self, program: &Program, consumer: Consumer) -> Result<Executed> {
+        let mut last = Executed::default();
+        let mut statements = sql_statements(program).peekable();
+        while let Some((line, sql)) = statements.next() {
+            self.line = line;
+            last = self.run_sql_statement(sql, None, if statements.peek().is_none() { consumer } else { Consumer::AllRows })?;
+        }
+        Ok(last)
+    }
+
+    /// Converts the rows that a SQL function's last statement has computed so far.
+    pub(super) fn take_values(&mut self, last: &mut Executed, result: Type) -> Result<Vec<Datum>> {
+        self.result = result;
+        let columns = last.columns.as_ref().filter(|columns| fits(columns, result)).ok_or_else(|| mismatch(result))?;
+        self.result_rows(columns, std::mem::take(&mut last.rows).into_iter())
     }
 
     pub(super) fn validate(&mut self, program: &Program, routine: &Routine) -> Result<()> {

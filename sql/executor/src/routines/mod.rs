@@ -6,6 +6,7 @@
 mod aggregate;
 mod frame;
 mod interpreter;
+mod lazy_set;
 mod loops;
 mod messages;
 mod parser;
@@ -71,23 +72,32 @@ fn element_type(routine: &Routine, args: &[Type]) -> Option<Type> {
     if let Ok(Resolution::Routine(_, element)) = resolve_call("", args, &|_| false, &[signature]) { element } else { None }
 }
 
-pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], control: Option<&mut dyn Control>) -> Result<Datum> {
+/// The definition of a function that the user may call.
+fn callable<'a>(context: &'a Context, function: &Function) -> Result<(&'a Arc<Object>, &'a Routine)> {
     let (object, routine) = definition(context, function.routine().unwrap_or(0))?;
     let may_call = context.holds(context.user(), object.oid, &object.owner, &object.grants, Privilege::Usage);
     ensure!(may_call, INSUFFICIENT_PRIVILEGE, "permission denied for function {}", object.name);
     ensure!(routine.result != Type::Trigger, FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+    Ok((object, routine))
+}
+
+fn result_type(routine: &Routine, function: &Function) -> Type {
+    if routine.result.has_domain() { routine.result } else { function.ret }
+}
+
+pub(crate) fn call(context: &Context, function: &Function, args: &[Datum], control: Option<&mut dyn Control>) -> Result<Datum> {
+    let (object, routine) = callable(context, function)?;
     let element = element_type(routine, &function.args);
     if let RoutineKind::Aggregate(aggregate) = &routine.kind {
         return aggregate::finish(context, aggregate, function, element, args);
     }
-    let result = if routine.result.has_domain() { routine.result } else { function.ret };
+    let result = result_type(routine, function);
     if routine.language == Language::Wasm {
         return wasm::call(context, object, routine, args, result);
     }
     run(context, object, routine, Frame::of_call(context, object, routine, element, args)?, result, control)
 }
 
-/// Runs a body under the routine's role and settings.
 fn run(
     context: &Context,
     object: &Arc<Object>,
@@ -96,6 +106,24 @@ fn run(
     result: Type,
     control: Option<&mut dyn Control>,
 ) -> Result<Datum> {
+    interpret(context, object, routine, frame, control, |interpreter, program| {
+        if routine.language == Language::Sql {
+            interpreter.run_sql(program, result, routine.returns_set)
+        } else {
+            interpreter.run(program, result, routine.returns_set)
+        }
+    })
+}
+
+/// Does `work` under the routine's role and settings.
+fn interpret<T>(
+    context: &Context,
+    object: &Arc<Object>,
+    routine: &Routine,
+    frame: Frame,
+    control: Option<&mut dyn Control>,
+    work: impl FnOnce(&mut Interpreter<'_>, &Program) -> Result<T>,
+) -> Result<T> {
     let (program, session) = (program(context, object, routine)?, context.session());
     let (mut scope, is_trigger) = (enter(context)?, routine.result == Type::Trigger);
     scope.depth.1 = context.trigger_depth() + u16::from(is_trigger);
@@ -112,11 +140,7 @@ fn run(
     };
     let outcome = configure().and_then(|()| {
         let mut interpreter = Interpreter::new(scope, frame, can_write, control.filter(|_| !is_configured));
-        let outcome = if routine.language == Language::Sql {
-            interpreter.run_sql(&program, result, routine.returns_set)
-        } else {
-            interpreter.run(&program, result, routine.returns_set)
-        };
+        let outcome = work(&mut interpreter, &program);
         outcome.map_err(|error| interpreter.locate(error, &format!("function {}", object.name)))
     });
     if is_configured {

@@ -93,6 +93,12 @@ pub trait Catalog {
         Ok(None)
     }
 
+    /// Fails if some node of the cluster could not bind a stored definition that calls this built-in function.
+    #[doc(hidden)]
+    fn check_storable(&self, _function: &sql_types::Function) -> Result<()> {
+        Ok(())
+    }
+
     /// The variables of the routine to which the statement belongs.
     #[doc(hidden)]
     fn variables(&self) -> Option<&dyn Variables> {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::{Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, resolve_call, sqlstate};
+use sql_types::{Error, Function, FunctionKind, NO_TYPMOD, Resolution, Result, Type, Volatility, resolve_call, sqlstate};
 
 use super::coerce::types_of;
 use super::query::Selection;
 use super::scope::{Clause, Item};
 use super::{Binder, bind_stored};
 use crate::definition::OID_SCHEMA;
-use crate::objects::{Mode, Object, Parameter, Routine, RoutineKind};
+use crate::objects::{Language, Mode, Object, Parameter, Routine, RoutineKind};
 use crate::schema::Table;
 use crate::{Expr, Plan, Query};
 
@@ -119,6 +119,9 @@ impl<'a> Binder<'a> {
                 (position, element)
             }
             Ok(Resolution::Builtin(function)) if !is_procedure => {
+                if self.notes.is_some() {
+                    self.catalog.check_storable(&function)?;
+                }
                 let extension = function.extension().and_then(|name| objects.extension(name));
                 self.note(|notes| notes.callees.extend(extension.map(|extension| (call.location.0, (extension.oid, true)))));
                 let function = function.packed();
@@ -138,6 +141,11 @@ impl<'a> Binder<'a> {
         };
         self.note(|notes| _ = notes.callees.insert(call.location.0, (candidates[position].object.oid, false)));
         self.routine_call(&candidates[position], args, element)
+    }
+
+    pub(super) fn is_volatile_sql_routine(&self, function: &Function) -> bool {
+        let routine = function.routine().and_then(|oid| self.catalog.objects().get(oid)?.routine());
+        function.volatility == Volatility::Volatile && routine.is_some_and(|routine| routine.language == Language::Sql)
     }
 
     fn given_arguments(&mut self, args: &[Ast]) -> Result<Vec<Expr>> {

@@ -146,6 +146,14 @@ impl Binder<'_> {
                 return Ok(plan);
             }
             self.count_operator()?;
+            for (_, call) in &mut calls {
+                if let crate::ExprKind::Call(function) = &mut call.kind
+                    && self.is_volatile_sql_routine(function)
+                {
+                    // In `FROM`, and in other languages, PostgreSQL computes the whole set first.
+                    function.make_lazy();
+                }
+            }
             plan = plan.then(Node::Expand(calls, None));
         }
     }

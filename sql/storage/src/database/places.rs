@@ -75,7 +75,7 @@ impl Database {
 
     pub(crate) fn note_distributed(&self) {
         if !self.is_distributed() && !self.0.is_distributed.swap(true, Ordering::Relaxed) {
-            self.0.is_level_4.store(true, Ordering::Relaxed);
+            self.0.level.fetch_max(4, Ordering::Relaxed);
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), Place::HOME));
         }
     }

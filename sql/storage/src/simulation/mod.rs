@@ -44,7 +44,7 @@ fn decode(value: Option<&Bytes>) -> Vec<usize> {
 
 fn open(client: u64) -> Database {
     let config = Arc::new(Config { socket: client.to_string(), secret: String::new(), is_replica_set: false });
-    Database::open(&config, "db", client, &Arc::new(true.into()), &Handle::current())
+    Database::open(&config, "db", client, &Arc::new(crate::control::LATEST_LEVEL.into()), &Handle::current())
 }
 
 fn simulate<T>(seed: u64, bug: Option<Bug>, is_periodic: bool, run: impl AsyncFnOnce(Database) -> T) -> T {

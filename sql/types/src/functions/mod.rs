@@ -104,6 +104,7 @@ pub struct Function {
     /// The OID of a user-defined function.
     routine: Option<u32>,
     exclusion: FrameExclusion,
+    is_lazy: bool,
 }
 
 impl Function {
@@ -111,7 +112,18 @@ impl Function {
     #[doc(hidden)]
     pub fn of_routine(oid: u32, args: Vec<Type>, ret: Type, kind: FunctionKind, strict: bool, volatility: Volatility) -> Self {
         let overload = registry::ROUTINES.iter().find(|overload| overload.kind() == kind).unwrap_or(&registry::ROUTINES[0]);
-        Self { name: overload.name, args, ret, kind, strict, volatility, overload, routine: Some(oid), exclusion: FrameExclusion::NoOthers }
+        Self {
+            name: overload.name,
+            args,
+            ret,
+            kind,
+            strict,
+            volatility,
+            overload,
+            routine: Some(oid),
+            exclusion: FrameExclusion::NoOthers,
+            is_lazy: false,
+        }
     }
 
     /// The OID of a user-defined function.
@@ -138,6 +150,28 @@ impl Function {
     #[doc(hidden)]
     pub fn extension(&self) -> Option<&'static str> {
         self.overload.extension
+    }
+
+    /// Whether release 0.2.0 lacks this built-in function.
+    #[doc(hidden)]
+    pub fn needs_level_6(&self) -> bool {
+        match self.name {
+            "ctid_key" | "ctid_of_row" => true,
+            "min" | "max" => self.ret == Type::Bytea,
+            _ => self.extension() == Some("citext"),
+        }
+    }
+
+    /// Whether this call of a set-returning routine computes each row only when it is read.
+    #[doc(hidden)]
+    pub fn is_lazy(&self) -> bool {
+        self.is_lazy
+    }
+
+    /// See [`Function::is_lazy`].
+    #[doc(hidden)]
+    pub fn make_lazy(&mut self) {
+        self.is_lazy = true;
     }
 
     /// Makes a function with several columns return each row as one value.

@@ -176,6 +176,7 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
         overload,
         routine: None,
         exclusion: FrameExclusion::NoOthers,
+        is_lazy: false,
     })
 }
 
