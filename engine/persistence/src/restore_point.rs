@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct RestorePoint {
     /// Each group's name and marker. The first group comes first.
     pub markers: Vec<(String, Marker)>,
-    /// When the cluster last [forked](crate::timeline), which tells a restored cluster's points from its original's.
+    /// When the cluster last [forked](crate::timeline), which distinguishes a restored cluster's points from its original's.
     #[serde(default)]
     pub forked_ms: u64,
 }
