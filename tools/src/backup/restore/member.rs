@@ -4,7 +4,6 @@
 use super::{Target, TrialError};
 use crate::ToolError;
 use crate::backup::catalog::{FileKind, Kept};
-use crate::integrity::read_front;
 use crate::progress::Progress;
 use config::compression::Compression;
 use persistence::data_dir::create_private_dir;
@@ -68,8 +67,6 @@ impl Target<'_> {
         let (snapshot, manifest) = base.unzip();
         let (mut node, _) = SegmentHeader::read(&self.load("node").map_err(TrialError::Backup)?).map_err(unusable)?;
         node.node = manifest.as_ref().map_or(node.node, |manifest| manifest.node);
-        let front = manifest.as_ref().map(|manifest| read_front(&self.directory.manifest(manifest.id))).transpose().map_err(io_error)?;
-        let level = if front.is_some_and(|front| SegmentHeader::is_incremental(&front)) { FeatureLevel::V5 } else { FeatureLevel::V3 };
 
         let mut wal = StandaloneWal::new(self.directory.clone(), self.keys.clone(), node.node, manifest);
         let (mut index, consistent_at) = snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.start_index, snapshot.end_index));
@@ -88,7 +85,7 @@ impl Target<'_> {
         }
         let generation_manifest = wal.finish().map_err(io_error)?;
         fs::remove_dir_all(root.join(LOG_DIR)).map_err(io_error)?;
-        self.finish_as(&generation_manifest, &node.to_bytes_at(level)).map_err(TrialError::Environment)?;
+        self.finish_as(&generation_manifest, &node.to_bytes_at(FeatureLevel::LATEST)).map_err(TrialError::Environment)?;
         Ok(index)
     }
 
