@@ -34,12 +34,16 @@ impl Shard {
     pub(super) fn usage_of(&self, scope: Scope) -> Usage {
         let bytes = self.bytes_in(scope);
         let protected_bytes = match scope {
-            Some(db) => self.protected_bytes(scope, db),
+            Some(db) => self.stores().charged_bytes_of(db.0) + self.protected_key_bytes(scope, db),
             // A flushed database is still in use, but is about to be freed.
             None if !self.can_evict(None) && self.pending_free.is_empty() => bytes,
             // The sizes of databases include their cold values.
             None if self.spills() => 0,
-            None => (0..self.db_count()).map(|db| self.protected_bytes(scope, Db(db))).sum(),
+            None => {
+                let store_bytes = self.stores().resident_bytes().saturating_sub(self.stores().uncharged_bytes());
+                let key_bytes: usize = (0..self.db_count()).map(|db| self.protected_key_bytes(scope, Db(db))).sum();
+                store_bytes + key_bytes
+            }
         };
         Usage {
             bytes,
@@ -58,14 +62,17 @@ impl Shard {
         evicts_any(self.eviction_of(db)) && (scope.is_some() || evicts_any(self.eviction))
     }
 
-    /// The memory of `db` that is not evicted at the limit of `scope`.
-    fn protected_bytes(&self, scope: Scope, db: Db) -> usize {
-        let store_bytes = self.stores().charged_bytes_of(db.0);
+    /// The memory of `db`, apart from its stores, that is not evicted at the limit of `scope`.
+    fn protected_key_bytes(&self, scope: Scope, db: Db) -> usize {
         if self.evicts_any_key(scope, db) {
-            return store_bytes;
+            return 0;
         }
         let may_evict = self.can_evict(Some(db)) && (scope.is_some() || self.eviction != Eviction::NoEviction);
-        if may_evict && self.len_with_deadline(db) > 0 { store_bytes + self.persistent_bytes(db) } else { self.bytes_of_db(db) }
+        if may_evict && self.len_with_deadline(db) > 0 {
+            self.persistent_bytes(db)
+        } else {
+            self.bytes_of_db(db) - self.stores().charged_bytes_of(db.0)
+        }
     }
 
     /// The memory of a database's keys without a TTL. It is exact for a small database.
