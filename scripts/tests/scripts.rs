@@ -209,7 +209,7 @@ fn libraries_are_loaded_called_and_replaced() {
     assert_eq!(call(&mut runtime, &mut store, "two"), "-ERR user_function:4: no script: two, on @user_function:4.");
     let function = runtime.function(b"two").unwrap();
     assert_eq!((function.description(), function.flags().names().collect::<Vec<_>>()), (Some(&b"fails"[..]), vec!["no-writes"]));
-    let cases: [(&str, &str); 13] = [
+    let cases: [(&str, &str); 14] = [
         ("return 1", "Missing library metadata"),
         ("\u{feff}#!lua name=a\n", "Missing library metadata: the code starts with a byte-order mark; save it as UTF-8 without one"),
         ("#!lua name=x", "Invalid library metadata"),
