@@ -1,4 +1,4 @@
-//! Sizes a write. Each size is a lower bound, so that a write which fits is not refused.
+//! Sizes a write. A new collection gets its typical size. Other sizes are lower bounds, so that a write which fits is not refused.
 //!
 //! Most writes are sized by their arguments before they run. A handler that computes or copies a value asks just before it stores that.
 
@@ -16,11 +16,16 @@ use crate::storage::record::Record;
 use crate::value::{Type, json};
 use crate::wire::Args;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The least by which the record of an element exceeds its packed form.
 const HEADER_BYTES: usize = 4;
 /// A score and a handle in the B+tree of a sorted set.
 const ORDER_ENTRY_BYTES: usize = 12;
+/// What an element typically wastes in its allocation and in its table.
+const SLACK_BYTES: usize = 6;
+/// With fewer elements, a collection may be packed.
+const LARGE_LEN_MIN: usize = 512;
 
 /// A request that is about to run.
 #[derive(Clone, Copy)]
@@ -37,6 +42,29 @@ impl Write<'_> {
             && !flags.has_any(Flags::AMPLIFIES | Flags::SERVICE)
             && matches!(handler, Handler::Shard(_))
             && !categories_own.has(Category::Hyperloglog)
+    }
+
+    /// The memory that the arguments at `indexes` take as a key's value. Small elements take several times their length.
+    fn value_bytes(&self, indexes: Range<usize>) -> usize {
+        let argument_bytes = indexes.clone().map(|index| self.args.get(index).len()).sum();
+        let layouts = [
+            (Category::Set, Kind::Set, 1),
+            (Category::Hash, Kind::Hash, 2),
+            (Category::Sortedset, Kind::SortedSet, 2),
+            (Category::Geo, Kind::SortedSet, 3),
+        ];
+        let layout = layouts.into_iter().find(|(category, ..)| self.command.categories_own.has(*category));
+        let Some((_, kind, arguments_per_element)) = layout else { return argument_bytes };
+        let len = indexes.len() / arguments_per_element;
+        if len < LARGE_LEN_MIN {
+            return argument_bytes;
+        }
+        if kind != Kind::SortedSet {
+            return collection_bytes(kind, len, argument_bytes);
+        }
+        // The member is an element's last argument. The others become its score.
+        let member_bytes: usize = indexes.rev().step_by(arguments_per_element).map(|index| self.args.get(index).len()).sum();
+        collection_bytes(kind, len, member_bytes + len * size_of::<f64>())
     }
 
     fn may_delete(&self) -> bool {
@@ -73,13 +101,14 @@ impl Shard {
                     continue;
                 }
                 let end = positions.peek().copied().unwrap_or(args.len());
-                let value_bytes: usize = (position + 1..end).map(|index| args.get(index).len()).sum();
+                let value_bytes = write.value_bytes(position + 1..end);
+                let key_bytes = key.bytes.len() + HEADER_BYTES + ENTRY_BYTES;
                 let growth = keys.entry((db, key.bytes)).or_insert_with(|| {
                     let old_bytes = self.memory_of(db, &key, now);
                     Growth { old_bytes, new_bytes: old_bytes }
                 });
                 // Any other write may replace all that the key holds.
-                growth.new_bytes = value_bytes + if write.appends() { growth.new_bytes } else { 0 };
+                growth.new_bytes = value_bytes + if write.appends() { growth.new_bytes.max(key_bytes) } else { key_bytes };
             }
         }
         let mut totals: BTreeMap<Db, Growth> = BTreeMap::new();
@@ -163,7 +192,9 @@ impl Call<'_, '_> {
 
 /// The memory of a large collection whose `len` elements take `packed_bytes` when they are packed.
 pub(crate) fn collection_bytes(kind: Kind, len: usize, packed_bytes: usize) -> usize {
-    packed_bytes + len * (HEADER_BYTES + index_bytes(kind))
+    // The nodes of a B+tree are about two thirds full.
+    let order_slack_bytes = if kind == Kind::SortedSet { ORDER_ENTRY_BYTES / 2 } else { 0 };
+    packed_bytes + len * (HEADER_BYTES + SLACK_BYTES + index_bytes(kind) + order_slack_bytes)
 }
 
 /// What an element of a large hash, set or sorted set takes outside its record.

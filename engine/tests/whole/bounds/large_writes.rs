@@ -115,6 +115,27 @@ fn a_write_beyond_the_headroom_changes_nothing() {
 }
 
 #[test]
+fn small_elements_count_with_their_overhead() {
+    let writes = [
+        ("SADD k", "#", 150_000),
+        ("HSET k", "# 1", 140_000),
+        ("ZADD k", "1 #", 70_000),
+        ("GEOADD k", "1 1 #", 70_000),
+        ("MSET", "# 1", 150_000),
+    ];
+    for (head, element, len) in writes {
+        let line = |len: usize| (0..len).fold(head.to_owned(), |line, number| line + " " + &element.replace('#', &format!("e{number}")));
+        let mut server = Server::new(Recipe::new(1, 1), "allkeys-lru");
+        server.run(&format!("NAMESPACE CONFIG 1 max-memory {}", 3 * MB));
+        server.leave_free(4 * MB);
+        // The request itself is smaller than the quota.
+        server.assert_refuses(&line(len));
+        server.run(&line(20_000));
+        server.assert_neighbor_is_intact();
+    }
+}
+
+#[test]
 fn many_shards_do_not_multiply_a_quota() {
     for (policy, bytes) in [("noeviction", 3 * MB), ("noeviction", MB / 2), ("allkeys-lru", 3 * MB), ("allkeys-lru", MB / 2)] {
         let mut server = Server::new(Recipe::new(1, 16), "allkeys-lru");
