@@ -146,7 +146,7 @@ impl ConfigSources {
             Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
             Format::Yaml => serde_saphyr::from_str_with_options(text, yaml_options()).map_err(|error| invalid(&error))?,
             Format::Xml => xml::parse(text).map_err(|error| invalid(&error))?,
-            Format::Toml => toml::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Toml => toml::from_str(text).map_err(|error| invalid(&describe_toml_error(text, &error)))?,
         };
         let mut sources = ConfigSources::default();
         for (name, value) in table {
@@ -255,7 +255,14 @@ impl ConfigSources {
 
 /// Words such as `off` stay text, because only the setting knows whether they are booleans.
 fn yaml_options() -> serde_saphyr::Options {
-    serde_saphyr::options! { strict_booleans: true }
+    serde_saphyr::options! { strict_booleans: true, with_snippet: false }
+}
+
+/// Leaves out the line's text, which may be a password.
+fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
+    let offset = error.span().map_or(0, |span| span.start);
+    let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    format!("TOML parse error at line {line}: {}", error.message())
 }
 
 /// Whether the integer called `name` is written with a prefix such as `0o`.

@@ -170,6 +170,16 @@ fn a_file_without_settings_causes_a_warning() {
 }
 
 #[test]
+fn a_syntax_error_does_not_quote_the_file() {
+    let sandbox = Sandbox::new("quote");
+    for (name, text) in [("password", "s3cret"), ("c.toml", "requirepass = s3cret"), ("c.yaml", "requirepass: [s3cret}")] {
+        sandbox.write(name, text);
+        let error = sandbox.load(&format!("--config $DIR/{name}")).err().unwrap();
+        assert!(error.contains("line 1") && !error.contains("s3cret"), "{error}");
+    }
+}
+
+#[test]
 fn files_are_read_as_editors_save_them() {
     let sandbox = Sandbox::new("editors");
     for (name, text) in [("c.YAML", "timeout: 5"), ("c.Json", "{\"timeout\": 5}"), ("c.TOML", "timeout = 5")] {
