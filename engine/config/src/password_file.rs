@@ -21,6 +21,10 @@ const SIGNATURES: &[(&[u8], &str)] = &[
     (b"<?xml ", "an XML file"),
 ];
 
+/// How files that consist of one entry for a password begin.
+const PASSWORD_ENTRIES: &[&str] =
+    &["requirepass ", "masterauth ", "user default ", "REDIS_PASSWORD=", "COREWHEEL_REQUIREPASS=", "{\"password\":"];
+
 /// The password is the first line. The file is read only once, because it may be a pipe.
 pub(crate) fn read(path: &Path) -> Result<Secret, ConfigError> {
     let shown = path.display();
@@ -49,7 +53,7 @@ fn other_kind(bytes: &[u8]) -> Option<&'static str> {
         let is_rdb = bytes.starts_with(b"REDIS0") || bytes.starts_with(b"VALKEY0");
         return is_rdb.then_some("an RDB file");
     };
-    if text.starts_with("requirepass ") || text.starts_with("masterauth ") {
+    if PASSWORD_ENTRIES.iter().any(|start| text.starts_with(start)) {
         return Some("a configuration file");
     }
     // Any other single line may be a passphrase.
@@ -78,7 +82,9 @@ mod tests {
 
     #[test]
     fn other_kinds_of_file_are_named() {
-        let files: [(&[u8], &str); 11] = [
+        let files: [(&[u8], &str); 13] = [
+            (b"REDIS_PASSWORD=secret\n", "configuration"),
+            (b"user default on >secret ~* +@all", "configuration"),
             (b"-----BEGIN PRIVATE KEY-----\nabc\n", "PEM"),
             (b"REDIS0011\xfa\tredis-ver", "RDB"),
             (b"\x7fELF\x02\x01", "program"),

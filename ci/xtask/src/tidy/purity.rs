@@ -54,6 +54,7 @@ const PURE: &[Pure] = &[
             "engine/config/src/args/warnings.rs",
             "engine/config/src/certificates.rs",
             "engine/config/src/disk_limit.rs",
+            "engine/config/src/password_file.rs",
             "engine/config/src/redis_conf/tests.rs",
             "engine/config/src/replica_set/",
             "engine/config/src/settings/bind.rs",
