@@ -147,6 +147,12 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         (cell(&other["region"]), addresses.join(","), options.expel_after.map(|seconds| seconds.to_string()));
     let expel = seconds.iter().flat_map(|seconds| ["EXPEL", seconds]);
     ask(&mut server, &Vec::from_iter(["LINK", &region, &addresses].into_iter().chain(expel)))?;
+    // The link is made, even if the user may not read its status.
+    let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
+    let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
+    if links.any(|link| link["region"] == other["region"] && link["state"] == "suspended") {
+        return Err(ToolError::Refused(format!("the link to region {region} stays suspended; see `corewheel region status`")));
+    }
     println!("Linked to region {region}. Keys are exchanged while it is linked to this one too; see `corewheel region status`.");
     Ok(0)
 }

@@ -175,7 +175,8 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
         node.note_former_peer(cluster, &hello.address);
     }
     if let Some((ours, theirs)) = node.cluster().zip(hello.cluster).filter(|(ours, theirs)| ours != theirs) {
-        return Err(format!("wrong cluster ID: {address} is in {}, not {}", display_cluster(&ours), display_cluster(&theirs)));
+        let advice = "a node needs an empty directory to join another replica set, or to rejoin after a forced recovery";
+        return Err(format!("wrong cluster ID: {address} is in {}, not {}; {advice}", display_cluster(&ours), display_cluster(&theirs)));
     }
     match hello.to {
         // The other groups may not have the address of the node that would found the replica set.

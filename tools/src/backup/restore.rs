@@ -226,6 +226,7 @@ impl Target<'_> {
                 }
             }
         } else if let Some(name) = existing.iter().find(|name| *name != LOST_AND_FOUND) {
+            let name = if existing.iter().any(|name| name == "node") { "a server's data" } else { name };
             return Err(ToolError::new(format!("{} is not empty: it contains {name}; restore into another directory", root.display())));
         }
         let mark = root.join(UNFINISHED);
