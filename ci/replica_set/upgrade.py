@@ -18,7 +18,7 @@ from judge.sharded import ShardedCluster
 
 from replica_set.upgrade_steps import Load, finalize, lead, restart, under_load, wait_level
 
-OLD_LEVEL, NEW_LEVEL = 3, 5
+OLD_LEVEL, NEW_LEVEL = 3, 6
 LARGE_RANGE = 10_500
 NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
 NEW_COMMANDS += ["FT.CREATE places SCHEMA at GEO", "FT.ALIASADD current docs", "FT.ALTER docs SCHEMA ADD tag TAG"]
