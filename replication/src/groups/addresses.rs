@@ -1,7 +1,7 @@
 //! Finds groups whose addresses in the directory are outdated.
 //!
 //! Only a group's leader can update the map, so nodes that have all moved must find each other first. They meet at the nodes in
-//! `--join`. What they learn there is only a hint: every handshake and call checks whom it has reached.
+//! `--join`. What they learn there is only a hint: every handshake and call checks which node it has reached.
 
 use crate::encoding::Encoding;
 use crate::node::Node;

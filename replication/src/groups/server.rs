@@ -21,7 +21,7 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello)
     let was_elsewhere = node.watermarks.places_elsewhere(hello.from, &hello.address);
     loop {
         let envelope = connection.reader.receive().await?;
-        // If a copy has taken over from the caller, the next handshake tells it so.
+        // If a copy has taken over from the caller, the next handshake reports that.
         if node.is_halted() || !was_elsewhere && node.watermarks.places_elsewhere(hello.from, &hello.address) {
             return Err(PeerError::Closed);
         }

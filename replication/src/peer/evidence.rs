@@ -1,4 +1,4 @@
-//! What a node tells another in the handshake, so that the receiver can find out whether its data directory is a copy.
+//! What a node sends in the handshake, so that the receiver can find out whether its data directory is a copy.
 //!
 //! It follows the offer of compression, where older releases ignore it: `FE`, `CWSEEN`, a 32-bit length and an rkyv message.
 

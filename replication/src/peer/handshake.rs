@@ -84,7 +84,7 @@ pub(crate) async fn dial(
 ) -> Result<(Connection, Welcome), PeerError> {
     node.changed.wait_until(|| !node.is_looking_for_original()).await;
     node.may_connect().map_err(PeerError::Refused)?;
-    let (mut connection, answer) = say_hello(node, address, name, to, purpose).await?;
+    let (mut connection, answer) = send_hello(node, address, name, to, purpose).await?;
     let cluster = answer.evidence.cluster;
     // A refusal may come with the evidence that explains it.
     node.weigh(answer.evidence);
@@ -103,11 +103,11 @@ pub(crate) async fn dial(
 /// Whether another process at `address` has this node's ID.
 pub(crate) async fn has_same_id(node: &Node, address: &str) -> bool {
     // With this purpose, every release answers without learning the caller's address, even after the caller's forced recovery.
-    let Ok((_, answer)) = say_hello(node, address, address, None, Purpose::Groups).await else { return false };
+    let Ok((_, answer)) = send_hello(node, address, address, None, Purpose::Groups).await else { return false };
     answer.evidence.run_id != node.run_id() && answer.message.is_ok_and(|welcome| welcome.id == node.id)
 }
 
-async fn say_hello(
+async fn send_hello(
     node: &Node,
     address: &str,
     name: &str,
