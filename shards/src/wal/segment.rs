@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn invalid_headers_give_descriptive_errors() {
         for (at, value, why) in [
-            (8, 6, "unsupported format version 6 (supported: 1 to 5); use a newer release"),
+            (8, 7, "unsupported format version 7 (supported: 1 to 6); use a newer release"),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),
