@@ -82,6 +82,7 @@ class Forks(unittest.TestCase):
         restored = region("eu")
         tool("restore", "--from", self.store, "--dir", restored.nodes[0].dir, "--keep-counters")
         self.expect_suspended(self.enterContext(restored), us)
+        self.assertIn("stays suspended", region_tool(restored, "link", us.nodes[0].peer_address, status=1))
         send(us, eu, b"last")
         eu.call("DEL", "deleted")
         eu.call("INCR", "hits")
