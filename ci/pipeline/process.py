@@ -29,6 +29,12 @@ def processes_by_session() -> defaultdict[int, list[int]]:
     return sessions
 
 
+def signal_session(session: int, number: signal.Signals) -> None:
+    for pid in processes_by_session()[session]:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
 class Running:
     def __init__(self, job: Job, log: Path) -> None:
         self.job = job
@@ -41,13 +47,14 @@ class Running:
         with log.open("wb") as output:
             command = shell(job.script())
             self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
+        self.session = self._process.pid
 
     def count_processes(self, sessions: defaultdict[int, list[int]]) -> None:
-        self._process_counts.append(len(sessions[self._process.pid]))
+        self._process_counts.append(len(sessions[self.session]))
 
     def interrupt(self) -> None:
         self._interrupted_at = time.monotonic()
-        self._signal(signal.SIGINT)
+        signal_session(self.session, signal.SIGINT)
 
     def poll(self) -> Result | None:
         """The result, once the job has ended."""
@@ -56,7 +63,7 @@ class Running:
             self._enforce_timeout()
             return None
         self._process.returncode = os.waitstatus_to_exitcode(wait_status)
-        self._signal(signal.SIGKILL)
+        signal_session(self.session, signal.SIGKILL)
         status = self._process.returncode if self._interrupted_at is None else None
         result = judge(self.job, status, self._log.read_text(errors="replace"), usage.ru_utime + usage.ru_stime)
         result.wall_s = time.monotonic() - self._began
@@ -69,9 +76,4 @@ class Running:
             if now > self._began + self.job.timeout_s:
                 self.interrupt()
         elif now > self._interrupted_at + CLEANUP_S:
-            self._signal(signal.SIGKILL)
-
-    def _signal(self, number: signal.Signals) -> None:
-        for pid in processes_by_session()[self._process.pid]:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
+            signal_session(self.session, signal.SIGKILL)

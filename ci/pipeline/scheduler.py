@@ -8,6 +8,7 @@ from .job import Job, Kind
 from .process import Running, processes_by_session
 from .report import Report
 from .verdict import Result
+from .watchdog import Watchdog
 
 POLL_S = 0.1
 # Most processes of a test wait for one another, so a CPU can serve many. Once the CPUs are busy, more only starve the servers.
@@ -26,6 +27,7 @@ class Scheduler:
         self._capacity = cpus * PROCESSES_PER_CPU
         self._results: dict[str, Result] = {}
         self._running: list[Running] = []
+        self._watchdog = Watchdog()
 
     def run(self, jobs: list[Job]) -> dict[str, Result]:
         """`jobs` must include their own needs."""
@@ -70,6 +72,7 @@ class Scheduler:
                 waiting.remove(job)
             elif self._fits(job):
                 self._running.append(Running(job, self._report.log(job)))
+                self._watch_running()
                 waiting.remove(job)
             elif job.kind is Kind.TEST:
                 # If lighter tests could overtake this one, it would run last.
@@ -98,6 +101,7 @@ class Scheduler:
             running.count_processes(sessions)
             if result := running.poll():
                 self._running.remove(running)
+                self._watch_running()
                 self._results[running.job.name] = result
                 self._report.finished(running.job, result)
 
@@ -108,3 +112,8 @@ class Scheduler:
         while self._running:
             time.sleep(POLL_S)
             self._running = [running for running in self._running if running.poll() is None]
+        self._watch_running()
+        self._watchdog.close()
+
+    def _watch_running(self) -> None:
+        self._watchdog.watch(running.session for running in self._running)

@@ -6,6 +6,7 @@ import io
 import os
 import re
 import subprocess
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -158,4 +159,21 @@ class Order(RunnerCase):
 
     def test_a_leaked_process_is_ended(self) -> None:
         self.expect([Job("a/a", "exec 3>lock; flock 3; sleep 600 &")], 0, "1 passed")
+        self.wait_for_lock()
+
+    def test_the_jobs_of_a_killed_runner_are_ended(self) -> None:
+        program = """
+from pathlib import Path
+from pipeline import job, report, scheduler
+command = "exec 3>lock; flock 3; sleep 600 & touch started; wait"
+scheduler.Scheduler(report.Report(Path("logs")), {}, 1).run([job.Job("a/a", command)])
+"""
+        with subprocess.Popen([sys.executable, "-c", program], cwd=self.root, env=os.environ | {"PYTHONPATH": str(suites.CI)}) as runner:
+            try:
+                wait_for("the job", (self.root / "started").exists)
+            finally:
+                runner.kill()
+        self.wait_for_lock()
+
+    def wait_for_lock(self) -> None:
         wait_for("the lock", lambda: subprocess.run(["flock", "--nonblock", self.root / "lock", "true"], check=False).returncode == 0)
