@@ -31,6 +31,9 @@ pub(crate) enum Operation<'a> {
     Tracked,
     /// The lowest timestamp that the commit may get.
     At(Timestamp),
+    /// Every store of a two-phase commit enters it in its [ledger](crate::ledger). The front end sends this from feature level 6.
+    /// The store does not check that, because its group may learn the level a moment later, and must not fail commits meanwhile.
+    Counted,
 }
 
 impl Operation<'_> {
@@ -43,7 +46,12 @@ impl Operation<'_> {
             Operation::Put(key, _) | Operation::Delete(key) => hold.contains(key),
             Operation::DropRange(start, end) | Operation::Hold(start, end) => hold.overlaps(start, end),
             Operation::ChangeCatalog => hold.contains(CATALOG),
-            Operation::DropSequence(_) | Operation::Read(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_) => false,
+            Operation::DropSequence(_)
+            | Operation::Read(..)
+            | Operation::Move(..)
+            | Operation::Tracked
+            | Operation::At(_)
+            | Operation::Counted => false,
         }
     }
 }
@@ -175,11 +183,10 @@ pub(crate) fn force_stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     request.register(ctx, args)?;
     let key = [&request.id.after(STAGED)[..], &args.unsigned("index")?.to_be_bytes()].concat();
     // Nothing may fail once the transaction is committed, on whichever node applies it.
-    if parse(&mut { *args }, ctx.feature_level())?
-        .iter()
-        .any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_)))
-    {
-        return Err(Error::syntax("AT, HOLD, MOVE and TRACKED cannot be staged"));
+    if parse(&mut { *args }, ctx.feature_level())?.iter().any(|operation| {
+        matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_) | Operation::Counted)
+    }) {
+        return Err(Error::syntax("AT, COUNTED, HOLD, MOVE and TRACKED cannot be staged"));
     }
     let mut packed = Vec::new();
     while !args.is_empty() {
@@ -281,6 +288,7 @@ pub(crate) fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<
             b"HOLD" => Operation::Hold(sized(args, "start", 64)?, sized(args, "end", 64)?),
             b"MOVE" => Operation::Move(key(args)?, key(args)?),
             b"TRACKED" => Operation::Tracked,
+            b"COUNTED" => Operation::Counted,
             b"AT" => Operation::At(two_phase::timestamp(args)?),
             _ => return Err(Error::syntax("unknown operation")),
         };
@@ -348,7 +356,12 @@ pub(crate) fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>], catalog
             }
             Operation::DropSequence(id) => _ = ctx.delete_row(&[SEQUENCES, id].concat()),
             Operation::ChangeCatalog => ctx.put(CATALOG, catalog_version, 0)?,
-            Operation::Read(..) | Operation::Hold(..) | Operation::Move(..) | Operation::Tracked | Operation::At(_) => {}
+            Operation::Read(..)
+            | Operation::Hold(..)
+            | Operation::Move(..)
+            | Operation::Tracked
+            | Operation::At(_)
+            | Operation::Counted => {}
         }
     }
     Task::Compact.schedule(ctx)

@@ -8,13 +8,14 @@
 //! | `d` start | The end of a dropped range |
 //! | `f` | The format version |
 //! | `m` number | Nothing. It lists another store of the database |
+//! | `n` number | From feature level 6: how many commits this store has decided for that one, and applied from it |
 //! | `o` transaction ID | The decision to commit: its timestamp, its time, and the numbers of the prepared stores |
 //! | `p` transaction ID | Packed: the timestamp, or zero while in doubt; the primary; the operations that are not staged or applied |
 //! | `q` ID | A sequence's last value, and whether it was handed out |
 //! | `s` transaction ID, index | Staged operations, as packed arguments. `PUTS` needs feature level 4 |
 //! | `t` | The highest timestamp that was applied |
 //!
-//! Numbers are big-endian. Only a distributed database has `c`, `m`, `o`, `p` and `t`.
+//! Numbers are big-endian. Only a distributed database has `c`, `m`, `n`, `o`, `p` and `t`.
 
 use store::{Args, KeyRange, Result};
 
@@ -28,6 +29,7 @@ pub(crate) const CEILING: &[u8] = b"c";
 pub(crate) const DROPPED: &[u8] = b"d";
 pub(crate) const FORMAT: &[u8] = b"f";
 pub(crate) const STORES: &[u8] = b"m";
+pub(crate) const LEDGER: &[u8] = b"n";
 pub(crate) const DECISIONS: &[u8] = b"o";
 pub(crate) const PENDING: &[u8] = b"p";
 pub(crate) const SEQUENCES: &[u8] = b"q";

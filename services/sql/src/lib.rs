@@ -7,6 +7,7 @@ mod commit;
 mod holds;
 mod home;
 mod layout;
+mod ledger;
 mod lock_runs;
 mod lock_table;
 mod locks;
@@ -161,8 +162,8 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::write("sql.sweep", -7, two_phase::sweep).allow_oom(),
-        " [(client transaction)...]",
-        "Deletes applied decisions, and lists unfinished two-phase commits.",
+        " ([(client transaction)...] | LEDGER [(store decided applied)...])",
+        "Deletes applied decisions and lists unfinished two-phase commits, or counts those shared with other stores.",
         "O(N) in those commits"
     ),
     command!(Command::read("sql.sync", 9, commit::sync).blocking(), " BLOCK ms", "Waits until commits are durable and visible.", "O(1)"),

@@ -1,7 +1,8 @@
 //! The commits of a distributed database that a store has not applied in full. A read that overlaps one must wait for it.
 
 use crate::commit::{self, Operation};
-use crate::layout::{CATALOG, HIGHEST, PENDING, TransactionId, number, pack, unpack};
+use crate::layout::{CATALOG, DECISIONS, HIGHEST, PENDING, TransactionId, number, pack, unpack};
+use crate::ledger::{self, Counts};
 use crate::maintenance::Task;
 use crate::state::{release_locks, state};
 use crate::timeline::Timestamp;
@@ -21,6 +22,8 @@ pub(crate) enum Phase {
 pub(crate) struct Pending {
     pub(crate) phase: Phase,
     pub(crate) primary: u64,
+    /// See [`Operation::Counted`].
+    pub(crate) is_counted: bool,
     /// Its timestamp is above this one.
     pub(crate) after: Timestamp,
     /// Zero if it was prepared under an earlier leader.
@@ -47,7 +50,7 @@ impl Pending {
             touches
         });
         let after = if let Phase::Applying(timestamp) = phase { timestamp - 1 } else { 0 };
-        Pending { phase, primary, after, since_ms: 0, ranges }
+        Pending { phase, primary, is_counted: operations.contains(&Operation::Counted), after, since_ms: 0, ranges }
     }
 
     /// Whether it writes a key from `start` up to `end`, or without an end, `start` itself.
@@ -86,7 +89,13 @@ pub(crate) fn load(store: &Store) -> Result<BTreeMap<TransactionId, Pending>> {
 /// Commits a transaction that is [`Phase::Logged`].
 pub(crate) fn commit_logged(ctx: &mut Context<'_>, id: TransactionId, timestamp: Timestamp) -> Result<()> {
     let row = ctx.row(&id.after(PENDING)).unwrap_or_default().to_vec();
-    commit(ctx, id, timestamp, &commit::parse(&mut Args::new(&decode(&row).2), FeatureLevel::LATEST)?)
+    let (_, primary, arguments) = decode(&row);
+    let operations = commit::parse(&mut Args::new(&arguments), FeatureLevel::LATEST)?;
+    let is_primary = ctx.row(&id.after(DECISIONS)).is_some();
+    if operations.contains(&Operation::Counted) && !is_primary {
+        ledger::add(ctx, primary, Counts::ONE_APPLIED)?;
+    }
+    commit(ctx, id, timestamp, &operations)
 }
 
 /// Applies the operations now, and any staged parts in the background. Those lie within the operations' `HOLD` ranges.

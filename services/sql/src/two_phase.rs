@@ -7,6 +7,7 @@ use crate::BATCH_KEYS_MAX;
 use crate::commit;
 use crate::home::{STORES_MAX, store_number};
 use crate::layout::{DECISIONS, FORMAT, TransactionId, number};
+use crate::ledger::{self, Counts};
 use crate::maintenance::Task;
 use crate::pending::{self, Pending, Phase};
 use crate::request::{Request, flag, list};
@@ -80,6 +81,9 @@ pub(crate) fn prepare(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
         ctx.require_wal_wait();
     }
     if let Step::Decide(timestamp, stores) = step {
+        if pending.is_counted {
+            stores.iter().filter(|other| **other != primary).try_for_each(|other| ledger::add(ctx, *other, Counts::ONE_DECIDED))?;
+        }
         ctx.put_row(&id.after(DECISIONS), &Vec::from_iter([timestamp, now].into_iter().chain(stores).flat_map(u64::to_be_bytes)))?;
         pending.after = timestamp - 1;
     }
@@ -159,9 +163,14 @@ fn reply_durably(ctx: &mut Context<'_>, mut request: Request, result: Value) -> 
 /// Deletes the listed decisions, which all their stores have durably applied.
 ///
 /// Returns `[client, transaction, primary, age]` for the transactions in doubt, and `[client, transaction, stores]` for the decisions
-/// that their coordinators have left behind.
+/// that their coordinators have left behind. With `LEDGER`, it does [`ledger::adjust_and_list`] instead.
 pub(crate) fn sweep(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (request, now) = (Request::parse(ctx, args)?, ctx.now());
+    if args.keyword("LEDGER") {
+        // A count that a leader change could still take back would look like a lost commit.
+        let entries = ledger::adjust_and_list(ctx, args)?;
+        return reply_durably(ctx, request, entries);
+    }
     let finished = list(args, BATCH_KEYS_MAX, TransactionId::parse)?;
     finished.iter().for_each(|id| _ = ctx.delete_row(&id.after(DECISIONS)));
     let in_doubt = state(ctx).pending.iter().filter(|(_, pending)| pending.phase == Phase::Logged);

@@ -47,10 +47,40 @@ fn a_late_lock_request_cannot_revive_an_aborted_transaction() {
 }
 
 #[test]
+fn the_ledger_counts_each_commit_once() {
+    let mut db = prepared("PUT a 2 COUNTED");
+    db.0.restart();
+    assert_eq!(db.run(1, 0, "sweep LEDGER"), "[[0 0 0 1]]");
+    for _ in 0..2 {
+        db.run(1, 0, &format!("finish {}", at(4)));
+    }
+    assert_eq!(db.run(1, 0, "sweep LEDGER"), "[[0 0 1 0]]");
+    // As store 1, it is the primary of a commit with stores 0 and 2.
+    db.lock(2, "UPDATE WAIT a");
+    db.run(2, 0, "prepare 0 1 MARK 0 PUT a 3 COUNTED");
+    db.run(2, 0, &format!("prepare 0 1 DECIDE {} 3 0 1 2 0 PUT a 3 COUNTED", at(6)));
+    db.run(2, 0, &format!("finish {}", at(6)));
+    db.0.restart();
+    assert_eq!(db.run(1, 0, "sweep LEDGER 2 0 5"), "[[0 1 1 0] [2 1 5 0]]");
+    let (_, store) = db.0.stores().iter().next().unwrap();
+    assert_eq!(store.row(b"n\0\0\0\0\0\0\0\x02"), Some(&b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x05"[..]));
+}
+
+#[test]
+fn the_ledger_leaves_out_aborted_and_uncounted_commits() {
+    for (operations, outcome) in [("PUT a 2 COUNTED", 0), ("PUT a 2", at(4))] {
+        let mut db = prepared(operations);
+        db.run(1, 0, &format!("finish {outcome}"));
+        assert_eq!(db.run(1, 0, "sweep LEDGER"), "[]");
+    }
+}
+
+#[test]
 fn random_steps_keep_the_follower_in_step() {
     let starts = "lock BLOCK 0 0 0,stage 0 0,commit BLOCK 0 0 0,prepare 0 0 MARK 0,prepare 0 0 LOG,prepare 0 0 DECIDE @ 1 1 0,prepare,finish,\
-        resolve,validate 0 @,sweep,stores BLOCK 0,clock,clock START,scan 0 a z 0,changes a z 1,renew 0 TIMESTAMP,release,waits";
-    let parts = "0,1,@,9223372036854775807,\"\",PUT a 1,DEL a,READ a z,HOLD a z,HOLD z a,CATALOG,AT @,UPDATE ROWSKIP a,RESERVE,NEXT";
+        resolve,validate 0 @,sweep,sweep LEDGER,stores BLOCK 0,clock,clock START,scan 0 a z 0,changes a z 1,renew 0 TIMESTAMP,release,waits";
+    let parts =
+        "0,1,@,9223372036854775807,\"\",PUT a 1,DEL a,READ a z,HOLD a z,HOLD z a,CATALOG,COUNTED,AT @,UPDATE ROWSKIP a,RESERVE,NEXT";
     let ([starts, parts], mut rng) = ([starts, parts].map(|list| Vec::from_iter(list.split(','))), Rng::new(3));
     for _ in 0..50 {
         let mut db = Database::new();

@@ -4,6 +4,9 @@ mod deadlocks;
 mod leases;
 mod places;
 mod resolution;
+mod splits;
+
+pub use splits::Split;
 
 use crate::link::{Delivery, NO_CLOCK, PENDING};
 use crate::resp::Args;
@@ -13,6 +16,7 @@ use crate::{Config, Isolation, KeyRange, Place, Transaction, lock};
 use bytes::Bytes;
 use deadlocks::WaitGraph;
 use resolution::Pending;
+use splits::SplitMonitor;
 use sql_types::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,6 +44,7 @@ struct Shared {
     state: Mutex<State>,
     ids: tokio::sync::Mutex<IdBlock>,
     waits: tokio::sync::Mutex<WaitGraph>,
+    splits: SplitMonitor,
 }
 
 #[derive(Default)]
@@ -67,17 +72,19 @@ fn next_number() -> u64 {
 
 impl Database {
     pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, level: &Arc<AtomicU64>, renewals: &Handle) -> Database {
+        let splits = SplitMonitor::default();
         let shared = Arc::new(Shared {
             config: config.clone(),
             client,
             renewals: renewals.clone(),
             level: level.clone(),
             is_distributed: AtomicBool::new(false),
-            home: Arc::new(Store::new(config, name.to_owned())),
+            home: Arc::new(Store::new(config, name.to_owned(), &splits.has_new_epoch)),
             others: Mutex::default(),
             state: Mutex::default(),
             ids: Default::default(),
             waits: Default::default(),
+            splits,
         });
         renewals.spawn(leases::keep(Arc::downgrade(&shared), Place::HOME));
         Database(shared)

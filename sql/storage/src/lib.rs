@@ -20,6 +20,8 @@ mod write_buffer;
 
 pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
+#[doc(hidden)]
+pub use database::Split;
 pub use link::Config;
 #[doc(hidden)]
 pub use place::Place;

@@ -4,6 +4,7 @@ use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply};
 use crate::{Config, Worker, lock};
 use sql_types::Result;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 const BLOCKING_COMMANDS: [&str; 5] = ["SQL.LOCK", "SQL.COMMIT", "SQL.FORCECOMMIT", "SQL.SYNC", "SQL.STORES"];
@@ -68,12 +69,22 @@ pub(crate) struct Store {
     pub(crate) worker: Mutex<Option<(tokio::time::Instant, Worker)>>,
     /// The last known epoch, and the newest revision known to be durable in it.
     known: Mutex<(u64, u64)>,
+    /// Shared by the stores of a database, and set when a reply has another epoch.
+    has_new_epoch: Arc<AtomicBool>,
 }
 
 impl Store {
-    pub(crate) fn new(config: &Arc<Config>, name: String) -> Store {
+    pub(crate) fn new(config: &Arc<Config>, name: String, has_new_epoch: &Arc<AtomicBool>) -> Store {
         let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.clone())));
-        Store { name, link, renewal_link, applied: Mutex::default(), worker: Mutex::default(), known: Mutex::default() }
+        Store {
+            name,
+            link,
+            renewal_link,
+            applied: Mutex::default(),
+            worker: Mutex::default(),
+            known: Mutex::default(),
+            has_new_epoch: has_new_epoch.clone(),
+        }
     }
 
     pub(crate) fn epoch(&self) -> u64 {
@@ -93,6 +104,9 @@ impl Store {
         link.call(&[header.append(args).request()], delivery).await?.optional(|reply| {
             let [epoch, snapshot, durable, catalog_version, result] = reply.fields()?;
             let (position, mut known) = (Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at }, lock(&self.known));
+            if known.0 != position.epoch {
+                self.has_new_epoch.store(true, Ordering::Relaxed);
+            }
             *known = (position.epoch, durable.unsigned()?.max(if known.0 == position.epoch { known.1 } else { 0 }));
             Ok(Response { position, catalog_version: catalog_version.unsigned()?, result })
         })

@@ -106,6 +106,8 @@ struct State {
     /// Such a request may still arrive and release locks that were taken after it, so the transaction must not write.
     unanswered_releases: u32,
     used_sequence: bool,
+    /// See [`Transaction::allow_non_atomic_commit`].
+    allows_non_atomic_commit: bool,
     keys: KeyCounts,
 }
 
@@ -265,6 +267,12 @@ impl Transaction {
         self.state().expected_catalog = None;
         self.take_snapshot().await?;
         Ok(self.state().catalog_version.unwrap_or(0))
+    }
+
+    /// Lets the commit change several stores even if a crash could keep only some of them.
+    #[doc(hidden)]
+    pub fn allow_non_atomic_commit(&self) {
+        self.state().allows_non_atomic_commit = true;
     }
 
     /// Advances the catalog version at commit.

@@ -260,6 +260,12 @@ impl WriteBuffer {
         self.schema_changes.iter().any(|change| matches!(change, Operation::ChangeCatalog))
     }
 
+    /// Whether it changes more than the catalog version.
+    pub(crate) fn changes_data(&self) -> bool {
+        let has_writes = !self.loads.is_empty() || self.layers(View::Latest).any(|writes| !writes.is_empty());
+        has_writes || self.schema_changes.iter().any(|change| !matches!(change, Operation::ChangeCatalog))
+    }
+
     /// Divides the writes among their stores. The catalog version also changes in `catalog_places`.
     pub(crate) fn split(mut self, catalog_places: &[Place]) -> BTreeMap<Place, WriteBuffer> {
         self.undo = None;

@@ -42,6 +42,14 @@ impl Database {
         self.0.is_distributed.load(Ordering::Relaxed)
     }
 
+    /// Whether a crash finds each store as of another moment. A replica set logs at every durability level.
+    pub(crate) async fn has_only_snapshots(&self) -> Result<bool> {
+        if self.0.config.is_replica_set {
+            return Ok(false);
+        }
+        self.0.home.link.call(&[Args::of(&["GATEWAY", "SQL", "SNAPSHOTSONLY"]).request()], Delivery::Immediate).await?.flag()
+    }
+
     /// Also makes everything durable that the home store has logged in the position's epoch.
     pub(crate) async fn add_place_at(&self, position: Position, place: Place) -> Result<()> {
         Box::pin(self.call(Place::HOME, "SQL.STORES", position, &Args::default().number(place.0), Delivery::Exclusive)).await?;
@@ -84,7 +92,7 @@ impl Database {
         let open = || {
             self.0.renewals.spawn(leases::keep(Arc::downgrade(&self.0), place));
             tokio::spawn(keep_sweeping(Arc::downgrade(&self.0), place));
-            Arc::new(Store::new(&self.0.config, place.store_name(&self.0.home.name)))
+            Arc::new(Store::new(&self.0.config, place.store_name(&self.0.home.name), &self.0.splits.has_new_epoch))
         };
         if place == Place::HOME { self.0.home.clone() } else { lock(&self.0.others).entry(place).or_insert_with(open).clone() }
     }

@@ -66,7 +66,7 @@ impl Database {
         }
     }
 
-    async fn call_for(&self, id: TransactionId, place: Place, command: &str, args: &Args) -> Result<Reply> {
+    pub(super) async fn call_for(&self, id: TransactionId, place: Place, command: &str, args: &Args) -> Result<Reply> {
         let (store, position) = (self.store(place), Position { transaction: id.number, ..Position::default() });
         let delivery = if command == "SQL.SYNC" { Delivery::Exclusive } else { Delivery::Pipelined };
         let response = store.send(&store.link, Request { command, client: id.client, position, args, delivery }).await?;

@@ -124,6 +124,20 @@ impl Cluster {
         stores.flat_map(|(_, store)| [b"o", b"p", b"s"].map(|prefix| store.rows(&KeyRange::prefix(prefix)).len())).sum()
     }
 
+    /// A copy of what a store's quorum has.
+    pub(super) fn back_up(&mut self, name: &Bytes) -> Stores {
+        let mut copy = Stores::new(&[SERVICE]);
+        self.group(name).quorum.snapshot(|_| true).for_each(|(id, chunk)| copy.load(&id, &chunk).unwrap());
+        copy
+    }
+
+    pub(super) fn restore(&mut self, name: &Bytes, backup: Stores) {
+        let now = self.now();
+        let group = self.group(name);
+        group.quorum = backup;
+        group.change_leader(0, now);
+    }
+
     fn now(&self) -> u64 {
         Harness::START_MS + self.started.elapsed().as_millis() as u64
     }

@@ -43,7 +43,7 @@ fn decode(value: Option<&Bytes>) -> Vec<usize> {
 }
 
 fn open(client: u64) -> Database {
-    let config = Arc::new(Config { socket: client.to_string(), secret: String::new(), is_replica_set: false });
+    let config = Arc::new(Config { socket: client.to_string(), secret: String::new(), is_replica_set: true });
     Database::open(&config, "db", client, &Arc::new(crate::control::LATEST_LEVEL.into()), &Handle::current())
 }
 
@@ -143,9 +143,11 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
         observer.start_statement();
         let unfinished = with(|cluster| cluster.unfinished_rows());
         let lists = Vec::from_iter(observer.get(&keys, View::Statement).await.unwrap().iter().map(|value| decode(value.as_ref())));
+        let splits = database.find_splits().await.unwrap();
         let history = lock(&history);
         checker::check(&history, &lists)?;
         assert_eq!(unfinished, 0, "seed {seed}");
+        assert!(bug.is_some() || splits == (Vec::new(), true), "seed {seed}: {splits:?}");
         Ok(history.iter().filter(|record| record.appends.len() > 1 && matches!(record.end, End::Committed(_))).count())
     })
 }
@@ -182,6 +184,57 @@ fn breaking_any_rule_is_detected() {
         let seed = (first_seed..first_seed + 300).find(has_symptom).unwrap_or_else(|| panic!("no seed detects {bug:?}"));
         println!("{bug:?} is detected by seed {seed}");
         run(seed, None).expect("the seed passes without the bug");
+    }
+}
+
+#[test]
+fn commits_in_progress_and_failovers_are_not_taken_for_splits() {
+    for seed in 0..6 {
+        let is_periodic = seed % 2 == 0;
+        simulate(seed, None, is_periodic, async |database| {
+            let catalog = database.begin(Isolation::ReadCommitted).catalog_version().await.unwrap();
+            let history = History::default();
+            with(|cluster| cluster.has_faults = true);
+            let work = join_all((1..=3).map(|number| node(number, catalog, &history, is_periodic)));
+            let watch = async {
+                // A fault can end the checking process, so each check is a new one.
+                for client in (9 << 32..).take_while(|_| lock(&history).len() < TRANSACTIONS) {
+                    if let Ok(Ok((splits, _))) = timeout(Duration::from_secs(1), open(client).find_splits()).await {
+                        assert_eq!(splits, [], "seed {seed}");
+                    }
+                    pause(&[100, 500]).await;
+                }
+            };
+            join(work, watch).await;
+        });
+    }
+}
+
+#[test]
+fn a_store_that_loses_commits_is_reported_until_they_are_written_off() {
+    // Store 2 is the primary.
+    for lost in [1, 2] {
+        simulate(1, None, false, async |database| {
+            let commit_in_both = async || {
+                let writer = database.begin(Isolation::ReadCommitted);
+                [1, 2].into_iter().for_each(|key| writer.put(key_of(key), "v".into()).unwrap());
+                writer.commit().await.unwrap();
+                pause(&[1000]).await;
+            };
+            let store = Bytes::from(Place(lost).store_name("db"));
+            commit_in_both().await;
+            let backup = with(|cluster| cluster.back_up(&store));
+            commit_in_both().await;
+            commit_in_both().await;
+            assert_eq!(database.known_splits().await, None);
+            with(|cluster| cluster.restore(&store, backup));
+            commit_in_both().await;
+            let splits = database.known_splits().await.unwrap();
+            let found = Vec::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in, split.transactions)));
+            assert_eq!(found, [(Place(lost), Place(3 - lost), 2)]);
+            assert_eq!(database.accept_splits().await.unwrap(), *splits);
+            assert_eq!(open(2).find_splits().await.unwrap(), (Vec::new(), true));
+        });
     }
 }
 

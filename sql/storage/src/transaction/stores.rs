@@ -53,6 +53,7 @@ impl Transaction {
         frees_memory: bool,
         check: Check<'_>,
     ) -> Result<()> {
+        self.require_atomicity(&writes).await?;
         let (database, mut dependencies) = (&self.0.database, BTreeMap::<Place, Vec<KeyRange>>::new());
         let known = if reads.is_empty() { Vec::new() } else { database.known_places() };
         for range in reads {
@@ -70,12 +71,28 @@ impl Transaction {
             self.stage(place, writes, &[], frees_memory, check).await
         });
         let mut staged = try_join_all(staging).await?;
+        // The level is read once, because all stores must count the commit or none.
+        if staged.len() > 1 && database.is_level_6() {
+            staged.iter_mut().for_each(|own| own.args = std::mem::take(&mut own.args).arg("COUNTED"));
+        }
         match staged.first().map(|first| first.place) {
             Some(place) if staged.len() == 1 && dependencies.keys().all(|other| *other == place) => {
                 self.commit_in_one_phase(staged.remove(0), &dependencies.remove(&place).unwrap_or_default()).await
             }
             _ => Box::pin(self.commit_in_two_phases(&staged, &dependencies)).await,
         }
+    }
+
+    async fn require_atomicity(&self, writes: &BTreeMap<Place, WriteBuffer>) -> Result<()> {
+        let changed_stores = writes.values().filter(|own| own.changes_data()).count();
+        let needs_wal = changed_stores > 1 && !self.state().allows_non_atomic_commit;
+        if !needs_wal || !self.0.database.has_only_snapshots().await? {
+            return Ok(());
+        }
+        let message = format!("a transaction that changes {changed_stores} stores cannot commit atomically at durability none");
+        Err(Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail("Snapshots save each store at another moment, so a crash could keep only part of the transaction.")
+            .with_hint("Choose another durability level, or go ahead with SET corewheel.allow_non_atomic_commits = on."))
     }
 
     /// Enters a store's lock table. A catalog change also waits until the store has applied the previous one.
