@@ -24,21 +24,28 @@ pub(crate) struct SessionLocks {
     /// With whether each is exclusive.
     pub(crate) of_transaction: Vec<(Key, bool)>,
     awaited: Option<(Key, bool)>,
-    /// The counts of the session's locks before the statement first locked each of them.
-    before_statement: BTreeMap<Key, [usize; 2]>,
 }
 
+/// How often the session held each of its locks at some moment, shared and exclusively.
+pub(crate) struct LockCounts(BTreeMap<Key, [usize; 2]>);
+
 impl SessionLocks {
-    pub(crate) fn start_statement(&mut self) {
-        self.before_statement.clear();
+    pub(crate) fn counts(&self) -> LockCounts {
+        LockCounts(self.of_session.iter().map(|(key, (_, counts))| (*key, *counts)).collect())
+    }
+
+    pub(crate) fn still_holds(&self, earlier: &LockCounts) -> bool {
+        earlier.0.iter().all(|(key, before)| {
+            let counts = self.of_session.get(key).map_or([0; 2], |(_, counts)| *counts);
+            counts[0] >= before[0] && counts[1] >= before[1]
+        })
     }
 
     /// Gives up what a statement that is about to run again has locked. Its client will unlock each key only once.
-    pub(crate) fn undo_statement(&mut self) {
-        for (key, before) in std::mem::take(&mut self.before_statement) {
-            if let Some((_, counts)) = self.of_session.get_mut(&key) {
-                *counts = [counts[0].min(before[0]), counts[1].min(before[1])];
-            }
+    pub(crate) fn release_down_to(&mut self, earlier: &LockCounts) {
+        for (key, (_, counts)) in &mut self.of_session {
+            let before = earlier.0.get(key).copied().unwrap_or_default();
+            *counts = [counts[0].min(before[0]), counts[1].min(before[1])];
         }
     }
 
@@ -59,12 +66,7 @@ impl SessionLocks {
         let is_free = |key: &Key, (_, counts): &mut (Transaction, [usize; 2])| {
             *counts == [0; 2] && !self.of_transaction.iter().any(|(own, _)| own == key)
         };
-        let mut holders = Vec::new();
-        for (key, (holder, _)) in self.of_session.extract_if(.., is_free) {
-            self.before_statement.remove(&key);
-            holders.push(holder);
-        }
-        holders
+        self.of_session.extract_if(.., is_free).map(|(_, (holder, _))| holder).collect()
     }
 
     pub(crate) fn unlock_all(&mut self) {
@@ -120,7 +122,6 @@ impl Context {
         let locks = &mut self.session().variables().locks;
         if !ends_with_transaction {
             let (_, counts) = locks.of_session.entry(key).or_insert((holder, [0; 2]));
-            locks.before_statement.entry(key).or_insert(*counts);
             counts[usize::from(is_exclusive)] += 1;
         } else if !locks.of_transaction.contains(&(key, is_exclusive)) {
             locks.of_transaction.push((key, is_exclusive));

@@ -19,6 +19,7 @@ use crate::{Context, Row, Rows, lock};
 fn is_irreversible(name: &str) -> bool {
     name.contains("_advisory_")
         || matches!(name, "pg_cancel_backend" | "pg_terminate_backend" | "pg_stat_statements_reset" | "pg_index_advice_reset")
+        || name == "pg_accept_split_transactions"
 }
 
 impl Env for Context {
@@ -113,8 +114,10 @@ impl Context {
             ("pg_listening_channels", _) => Datum::Array(self.listening_channels().into_iter().map(Datum::from).collect()),
             _ if name.contains("_advisory_") => self.advisory_lock(name, args)?,
             ("pg_cancel_backend" | "pg_terminate_backend", [Datum::Int(id), ..]) => {
+                session.variables().signalled_sessions += 1;
                 self.signal(*id, name == "pg_terminate_backend")?.into()
             }
+            ("pg_accept_split_transactions", _) => self.accept_splits()?.into(),
             ("txid_current", _) => self.transaction_id()?.into(),
             ("pg_trigger_depth", _) => i64::from(self.trigger_depth()).into(),
             ("pg_postmaster_start_time", _) => Datum::Timestamp(session.instance.start_time),
@@ -211,7 +214,7 @@ impl Context {
             values.extend(std::iter::successors(Some(first), |value| value.checked_add(increment)).take(taken as usize));
         }
         let mut variables = self.session().variables();
-        variables.sequence_values.extend(values.last().map(|last| (table.oid, *last)));
+        Arc::make_mut(&mut variables.sequence_values).extend(values.last().map(|last| (table.oid, *last)));
         variables.last_sequence = Some(table.oid);
         Ok(values)
     }
@@ -225,7 +228,7 @@ impl Context {
         self.guard(table.oid);
         self.transaction().set_sequence(&table.storage.to_be_bytes(), value, is_called).await?;
         if is_called {
-            self.session().variables().sequence_values.insert(table.oid, value);
+            Arc::make_mut(&mut self.session().variables().sequence_values).insert(table.oid, value);
         }
         Ok(())
     }

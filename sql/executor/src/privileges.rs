@@ -107,7 +107,7 @@ impl Context {
                 self.guard(table.oid);
             }
         }
-        Ok(())
+        self.require_maintained_views(accesses).await
     }
 }
 

@@ -17,7 +17,7 @@ use crate::instance::OpenDatabase;
 use crate::interrupt::Interrupt;
 use crate::notifications::Signal;
 use crate::routines::{Bindings, RoutineCache, wasm};
-use crate::session::Cursors;
+use crate::session::{Cursors, ModeLimits};
 use crate::settings::{Settings, Values};
 use crate::{Canceller, Catalog, Context, Instance, Notice, Status, lock};
 
@@ -56,15 +56,18 @@ pub(crate) struct TemporarySchema {
 /// Session state that statements change.
 pub(crate) struct Variables {
     pub(crate) settings: Settings,
+    pub(crate) mode_limits: ModeLimits,
     pub(crate) notices: Vec<Notice>,
     pub(crate) deferred: DeferredChecks,
     /// The results of `currval`.
-    pub(crate) sequence_values: HashMap<Oid, i64>,
+    pub(crate) sequence_values: Arc<HashMap<Oid, i64>>,
     pub(crate) last_sequence: Option<Oid>,
     pub(crate) cursors: Cursors,
     /// The transaction's `NOTIFY`, `LISTEN` and `UNLISTEN` commands.
     pub(crate) signals: Vec<Signal>,
     pub(crate) locks: SessionLocks,
+    /// How often the session has cancelled or terminated another.
+    pub(crate) signalled_sessions: u64,
     /// The transaction's catalog, if a routine has changed it during the running statement.
     pub(crate) changed_catalog: Option<Arc<Catalog>>,
     /// The text of the DDL that routines have run, for the audit log.
@@ -94,6 +97,7 @@ impl Variables {
             Default::default();
         Self {
             settings,
+            mode_limits: ModeLimits::default(),
             notices,
             deferred,
             sequence_values,
@@ -101,6 +105,7 @@ impl Variables {
             cursors,
             signals,
             locks,
+            signalled_sessions: 0,
             changed_catalog,
             nested_changes,
             transaction_id: None,
@@ -111,7 +116,6 @@ impl Variables {
 
     pub(crate) fn start_statement(&mut self) {
         self.writing.clear();
-        self.locks.start_statement();
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -227,13 +231,18 @@ impl Scope {
     /// Changes a run-time parameter; `None` restores its default.
     pub(crate) fn set(&self, name: &str, value: Option<&str>, local: bool) -> Result<()> {
         let context = self.context();
-        match name.to_ascii_lowercase().as_str() {
+        let lower_name = name.to_ascii_lowercase();
+        match lower_name.as_str() {
             "role" => return context.set_role(value, local),
             "session_authorization" => return context.set_session_user(value, local),
             "session_replication_role" => {
                 ensure!(context.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied to set parameter \"{name}\"")
             }
             _ => {}
+        }
+        // PostgreSQL 15 does not check `RESET`.
+        if let Some(value) = value {
+            self.session.variables().mode_limits.check(&lower_name, value, &context.settings)?;
         }
         self.session.variables().settings.set(name, value, local)?;
         self.transaction.set_isolation(self.session.settings().isolation)

@@ -10,8 +10,10 @@ use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, Volatility};
 use super::frame::{Bindings, convert};
 use super::interpreter::Interpreter;
 use super::program::{CachedPlan, Source, Sql};
+use crate::context::without_restart;
 use crate::plan::{Demand, Plan};
 use crate::scope::{RESTARTS_MAX, Scope};
+use crate::session::RestartPoint;
 use crate::suspended::open_cursor;
 use crate::syntax::{Destination, Planned, Statement, Utility};
 use crate::{Context, Field, Outcome, Row, Rows, ddl, lock};
@@ -146,9 +148,10 @@ impl Interpreter<'_> {
             return super::run_block(&context, body, self.control()).map(|()| Executed::default());
         }
         let (session, mut restarts) = (context.session(), 0..RESTARTS_MAX);
-        let (mark, writing) = {
-            let variables = session.variables();
-            (variables.mark(), variables.writing.len())
+        let (start, writing) = {
+            let mut variables = session.variables();
+            variables.mode_limits.note_statement(&sql.statement);
+            (RestartPoint::new(&variables), variables.writing.len())
         };
         let mut scope = context.scope.clone();
         let (executed, call) = loop {
@@ -157,7 +160,11 @@ impl Interpreter<'_> {
                 if restarts.start > 0 {
                     scope.refresh_catalog().await?;
                 }
-                match self.attempt(&mut scope, sql, values, consumer).await {
+                let result = self.attempt(&mut scope, sql, values, consumer).await;
+                if result.is_err() && !start.is_reachable(&session.variables()) {
+                    return result.map(Some).map_err(without_restart);
+                }
+                match result {
                     Err(error) if self.can_write && restarts.next().is_some() && scope.should_restart(&error).await => Ok(None),
                     result => result.map(Some),
                 }
@@ -173,7 +180,7 @@ impl Interpreter<'_> {
                     }
                     break (executed, call);
                 }
-                None => session.variables().restore(mark.clone()),
+                None => start.restore(&mut session.variables()),
             }
         };
         self.adopt(scope, sql, &context)?;

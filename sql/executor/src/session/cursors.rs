@@ -16,11 +16,20 @@ const CURSORS_MAX: usize = 1000;
 #[derive(Default)]
 pub(crate) struct Cursors {
     open: BTreeMap<String, Cursor>,
+    activity: CursorActivity,
+}
+
+/// How many cursors a session has declared, and how many fetches it has run.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CursorActivity {
     declared: u64,
+    fetches: u64,
 }
 
 struct Cursor {
     number: u64,
+    /// The session's count of fetches after this cursor's last one.
+    last_fetch: u64,
     hold: bool,
     columns: Arc<[Field]>,
     /// `None` during a fetch, and after one has failed.
@@ -148,8 +157,8 @@ impl Cursors {
     pub(crate) fn declare(&mut self, name: &str, hold: bool, columns: Arc<[Field]>, window: Window) -> Result<()> {
         ensure!(!self.open.contains_key(name), DUPLICATE_CURSOR, "cursor \"{name}\" already exists");
         ensure!(self.open.len() < CURSORS_MAX, PROGRAM_LIMIT_EXCEEDED, "a session can have at most {CURSORS_MAX} cursors");
-        self.open.insert(name.to_owned(), Cursor { number: self.declared, hold, columns, window: Some(window) });
-        self.declared += 1;
+        self.open.insert(name.to_owned(), Cursor { number: self.activity.declared, last_fetch: 0, hold, columns, window: Some(window) });
+        self.activity.declared += 1;
         Ok(())
     }
 
@@ -157,6 +166,8 @@ impl Cursors {
     fn take_window(&mut self, name: &str) -> Result<(u64, Arc<[Field]>, Window)> {
         let cursor = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
         let window = cursor.window.take().ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "portal \"{name}\" cannot be run"))?;
+        self.activity.fetches += 1;
+        cursor.last_fetch = self.activity.fetches;
         Ok((cursor.number, cursor.columns.clone(), window))
     }
 
@@ -183,7 +194,16 @@ impl Cursors {
     }
 
     pub(crate) fn mark(&self) -> u64 {
-        self.declared
+        self.activity.declared
+    }
+
+    pub(super) fn activity(&self) -> CursorActivity {
+        self.activity
+    }
+
+    /// Whether a cursor that was open at that point has been fetched from since.
+    pub(super) fn has_moved_since(&self, point: CursorActivity) -> bool {
+        self.open.values().any(|cursor| cursor.number < point.declared && cursor.last_fetch > point.fetches)
     }
 
     pub(crate) fn close_since(&mut self, mark: u64) {

@@ -3,8 +3,11 @@
 //! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement early.
 
 mod cursors;
+mod modes;
 mod parsing;
 mod prepared;
+mod restart;
+mod splits;
 mod statement;
 mod temporary;
 mod transaction;
@@ -14,14 +17,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sql_storage::{Isolation, User};
+use sql_storage::{Isolation, Split, User};
 use sql_types::{Datum, Result, Type};
 
 pub(crate) use self::cursors::{Cursors, Fetched, Window};
+pub(crate) use self::modes::ModeLimits;
 use self::parsing::StatementCache;
 pub(crate) use self::parsing::reserve;
 use self::prepared::{Arguments, Source};
 pub use self::prepared::{Parsed, Prepared};
+pub(crate) use self::restart::RestartPoint;
 use self::transaction::OpenTransaction;
 use crate::activity::Events;
 use crate::scope::Scope;
@@ -66,6 +71,8 @@ pub struct Session {
     named: HashMap<String, Arc<Prepared>>,
     /// The parameter values that the client knows.
     reported: Option<Arc<Values>>,
+    /// The split transactions of which the client has been warned.
+    reported_splits: Option<Arc<[Split]>>,
     /// The statistics of a `COPY` that is receiving rows.
     copying: Option<Execution>,
 }
@@ -93,6 +100,7 @@ impl Session {
             cache: StatementCache::default(),
             named: HashMap::new(),
             reported: None,
+            reported_splits: None,
             copying: None,
         })
     }

@@ -15,7 +15,8 @@ use sql_types::{Error, NO_TYPMOD, Result, Type};
 
 use super::cursors::Window;
 use super::utility::show_columns;
-use super::{Arguments, Login, Prepared, Session, Source};
+use super::{Arguments, Login, Prepared, RestartPoint, Session, Source};
+use crate::context::without_restart;
 use crate::plan::Plan;
 use crate::scope::RESTARTS_MAX;
 use crate::suspended::{open_cursor, open_portal, run_to_end};
@@ -38,9 +39,10 @@ impl Session {
     }
 
     async fn run_until_done(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
-        let (interrupt, notices) = (self.scope.interrupt.clone(), self.scope.session.variables().notices.len());
+        let interrupt = self.scope.interrupt.clone();
         let locate = |error| sql_syntax::locate(error, &source.text.sql);
-        let (mut restarts, mark) = (0, self.scope.session.variables().mark());
+        let start = RestartPoint::new(&self.scope.session.variables());
+        let mut restarts = 0;
         loop {
             let result = match &source.statement {
                 Statement::Empty => return Ok(Outcome::Empty),
@@ -51,19 +53,19 @@ impl Session {
                 Statement::Utility(utility) => interrupt.run(Box::pin(self.run_utility(utility, source))).await,
             };
             match result {
-                Err(error) if restarts < RESTARTS_MAX => interrupt.run(Box::pin(self.restart_after(error))).await?,
+                Err(error) if restarts < RESTARTS_MAX => interrupt.run(Box::pin(self.restart_after(error, &start))).await?,
                 result => return result,
             }
-            let mut variables = self.scope.session.variables();
-            variables.notices.truncate(notices);
-            variables.restore(mark.clone());
-            variables.locks.undo_statement();
+            start.restore(&mut self.scope.session.variables());
             restarts += 1;
         }
     }
 
     /// Prepares to run the statement again, or returns the error if that would not help.
-    async fn restart_after(&mut self, error: Error) -> Result<()> {
+    async fn restart_after(&mut self, error: Error, start: &RestartPoint) -> Result<()> {
+        if !start.is_reachable(&self.scope.session.variables()) {
+            return Err(without_restart(error));
+        }
         if !self.scope.should_restart(&error).await {
             return Err(error);
         }

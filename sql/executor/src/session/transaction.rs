@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sql_planner::schema::Oid;
 use sql_types::Result;
 
-use super::{Session, Source, Status};
+use super::{ModeLimits, Session, Source, Status};
 use crate::dml::verify_deferred;
 use crate::offload::block_on;
 use crate::routines::Control;
@@ -52,6 +52,9 @@ impl Session {
             self.scope.transaction.release_snapshot();
         }
         let result = if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) };
+        if self.scope.session.database.store.is_distributed() {
+            self.warn_of_splits().await;
+        }
         let session = &self.scope.session;
         if session.variables().locks.are_lost() {
             session.events.end("its advisory locks were lost in a failover or restart");
@@ -137,6 +140,7 @@ impl Session {
             ensure!(recovers, IN_FAILED_SQL_TRANSACTION, "current transaction is aborted, commands ignored until end of transaction block");
             return Ok(());
         }
+        self.scope.session.variables().mode_limits.note_statement(&source.statement);
         self.scope.transaction.set_lock_timeout(settings.lock_timeout);
         self.scope.transaction.start_statement();
         self.scope.transaction.limit_writes(&self.scope.memory);
@@ -173,6 +177,7 @@ impl Session {
                 let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope));
                 let open = self.open();
                 open.savepoints.push(Savepoint { name: name.clone(), storage, session, guarded: open.guarded.clone() });
+                self.scope.session.variables().mode_limits.has_savepoint = true;
                 "SAVEPOINT"
             }
             TransactionControl::Release(name) => {
@@ -181,6 +186,7 @@ impl Session {
                 let before = self.open().savepoints[position].session.variables.settings.current.clone();
                 self.scope.session.variables().settings.copy_transaction_modes(&before)?;
                 self.open().savepoints.truncate(position);
+                self.scope.session.variables().mode_limits.has_savepoint = position > 0;
                 "RELEASE"
             }
             TransactionControl::RollbackTo(name) => {
@@ -239,6 +245,9 @@ impl Session {
         } else {
             Some(self.scope.interrupt.run(Box::pin(self.environment().write_signals(&signals))).await?)
         };
+        if self.scope.session.settings().allows_non_atomic_commits {
+            self.scope.transaction.allow_non_atomic_commit();
+        }
         self.scope.transaction.commit_unless(&|| self.scope.interrupt.check_cancelled()).await?;
         if let Some(channels) = channels {
             Box::pin(self.scope.session.listen_on(channels)).await;
@@ -277,6 +286,7 @@ impl Session {
             variables.cursors.end_transaction();
             variables.settings.end_transaction();
             (variables.deferred, variables.transaction_id) = Default::default();
+            variables.mode_limits = ModeLimits::default();
             variables.locks.of_transaction.clear();
             variables.lasting_changes.clear();
             variables.locks.take_released()

@@ -89,7 +89,7 @@ impl Session {
         self.environment().signal_at_commit(Signal::Unlisten(None))?;
         let mut variables = self.scope.session.variables();
         variables.cursors.close_since(0);
-        variables.sequence_values.clear();
+        variables.sequence_values = Arc::default();
         variables.locks.unlock_all();
         variables.settings.reset_all()?;
         Ok(Outcome::Deallocate(None, Tag { command: "DISCARD ALL", rows: None }))
@@ -143,7 +143,7 @@ impl Scope {
             Utility::Listen(channel) => (self.context().signal_at_commit(Signal::Listen(channel.clone())), "LISTEN"),
             Utility::Unlisten(channel) => (self.context().signal_at_commit(Signal::Unlisten(channel.clone())), "UNLISTEN"),
             Utility::DiscardSequences => {
-                session.variables().sequence_values.clear();
+                session.variables().sequence_values = Arc::default();
                 (Ok(()), "DISCARD SEQUENCES")
             }
             // A plan is dropped whenever it is out of date.

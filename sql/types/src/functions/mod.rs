@@ -156,7 +156,7 @@ impl Function {
     #[doc(hidden)]
     pub fn needs_level_6(&self) -> bool {
         match self.name {
-            "ctid_key" | "ctid_of_row" => true,
+            "ctid_key" | "ctid_of_row" | "pg_accept_split_transactions" => true,
             "min" | "max" => self.ret == Type::Bytea,
             _ => self.extension() == Some("citext"),
         }

@@ -16,7 +16,7 @@ const SESSION_FUNCTIONS: &str = "
     pg_has_role(oid, T, text) bool stable for name oid; row_security_active(regclass) bool stable; pg_row_table(bytea) oid stable";
 const STATISTICS_FUNCTIONS: &str = "
     pg_stat_statements_reset(oid?, oid?, int8?) void volatile in:pg_stat_statements; pg_index_advice_reset() void volatile;
-    pg_stat_get_catalog_visits() int8 volatile";
+    pg_stat_get_catalog_visits() int8 volatile; pg_accept_split_transactions() bool volatile";
 const ADVISORY_LOCKS: [(&str, [&str; 2]); 2] = [
     (
         "pg_advisory_lock pg_advisory_lock_shared pg_advisory_xact_lock pg_advisory_xact_lock_shared",

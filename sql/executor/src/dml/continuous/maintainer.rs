@@ -47,6 +47,8 @@ struct Registration {
     is_requested: bool,
     /// For each view, the last time at which it was known to be current.
     current_at: HashMap<Oid, i64>,
+    /// For each view, the time of the position from which an attempt last failed, and the cause.
+    failures: HashMap<Oid, (i64, String)>,
     /// The open transactions that have populated a view, by session and start time.
     awaited: HashSet<(i32, i64)>,
 }
@@ -96,6 +98,23 @@ impl Maintainers {
     pub(super) fn current_at(instance: &Instance, database: Oid, view: Oid) -> Option<i64> {
         lock(&REGISTRATIONS).get(&(instance.start_time, database))?.current_at.get(&view).copied()
     }
+
+    pub(super) fn failure_at(instance: &Instance, database: Oid, position: &Position) -> Option<String> {
+        let all = lock(&REGISTRATIONS);
+        let (time, cause) = all.get(&(instance.start_time, database))?.failures.get(&position.view)?;
+        (*time == position.time).then(|| cause.clone())
+    }
+
+    /// Returns the cause as it is stored, unless the error is transient.
+    fn note_failure(instance: &Instance, database: Oid, position: &Position, error: &Error) -> Option<String> {
+        if is_transient(error) {
+            return None;
+        }
+        let cause = format!("{}: {}", error.code, error.message);
+        let mut all = lock(&REGISTRATIONS);
+        all.entry((instance.start_time, database)).or_default().failures.insert(position.view, (position.time, cause.clone()));
+        Some(cause)
+    }
 }
 
 struct Maintainer {
@@ -128,6 +147,7 @@ impl Maintainer {
                 let mut all = lock(&REGISTRATIONS);
                 let own = all.entry(key).or_default();
                 own.current_at = self.views.iter().map(|(view, progress)| (*view, progress.current_at)).collect();
+                own.failures.retain(|view, _| self.views.contains_key(view));
                 if result.is_ok() && self.views.is_empty() && !own.is_requested {
                     own.is_running = false;
                     return;
@@ -221,12 +241,13 @@ async fn attempt(instance: &Arc<Instance>, store: &sql_storage::Database, catalo
         let context = session.background_context(transaction.clone()).await?;
         context.scope.interrupt.run(Box::pin(advance(&context, position.clone()))).await
     };
+    let note_failure = |error: &Error| Maintainers::note_failure(instance, catalog.database().oid, &position, error);
     let error = match result.await {
-        Ok(pin) => return transaction.commit().await.map(|()| pin),
+        Ok(pin) => return transaction.commit().await.map(|()| pin).inspect_err(|error| _ = note_failure(error)),
         Err(error) => error,
     };
-    let message = Some(format!("{}: {}", error.code, error.message));
-    if !is_transient(&error) && position.error != message {
+    let message = note_failure(&error);
+    if message.is_some() && position.error != message {
         transaction.undo_statement();
         transaction.put(position_key(catalog.require(view)?), layout::encode_record(&Position { error: message, ..position })?)?;
         transaction.commit().await?;

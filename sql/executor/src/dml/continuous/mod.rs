@@ -10,6 +10,7 @@
 //! | 1, the view's storage identifier, group keys | The group's state; see [`groups`] |
 
 mod definition;
+mod failure;
 mod groups;
 mod maintainer;
 mod matching;

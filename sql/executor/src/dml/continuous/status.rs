@@ -36,14 +36,15 @@ impl Context {
             let (view, pending_rows) = (catalog.require(position.view)?, keys.map(|keys| keys.len()));
             let current_at =
                 Maintainers::current_at(&self.session().instance, catalog.database().oid, view.oid).unwrap_or(0).max(position.time);
+            let failure = self.failure_at(&position);
             all.push(ViewStatus {
                 view: view.oid,
                 source: position.source,
                 pending_rows,
                 lag_micros: if pending_rows == Some(0) { 0 } else { (sql_types::now() - current_at).max(0) },
                 recomputations: position.recomputations,
-                has_failed: position.error.is_some(),
-                error: position.error.filter(|_| self.acts_as(&view.owner)),
+                has_failed: failure.is_some(),
+                error: failure.filter(|_| self.acts_as(&view.owner)),
             });
         }
         Ok(all)
