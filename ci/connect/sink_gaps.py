@@ -1,11 +1,13 @@
 """A sink survives flushes, reports what its table lacks, and does not share the table with another cluster."""
 
 import subprocess
+from pathlib import Path
 
 from connect._harness import COREWHEEL, Source, call, corewheel, crash, run
 from connect._sink import Database, Sink, Sqlite, connect, in_both, keys, pipeline, rows, sinks
 from judge.replica_set import wait_for
 from judge.server import Server
+from judge.volumes import restore_snapshot, take_snapshot
 
 ONCE = ("--prefix=k:", "--once")
 KEY_BYTES_MAX = 16 << 10
@@ -78,6 +80,34 @@ def a_restored_server_overwrites_no_row(_: Source) -> None:
         assert rows(database) == keys(restored) == expected
 
 
+def a_volume_snapshot_overwrites_no_row(_: Source) -> None:
+    database = Sqlite()
+    data = Path(database.folder.name) / "data"
+    snapshot = data.with_name("snapshot")
+    with corewheel("--dir", str(data), durable=False) as server:
+        call(server, "SET", "k:1", "old")
+        connect("sink", database, server, *ONCE)
+        server.kill()
+        take_snapshot(data, snapshot)
+        server.start()
+        call(server, "SET", "k:1", "new")
+        connect("sink", database, server, *ONCE)
+        expected = keys(server)
+
+        server.kill()
+        restore_snapshot(snapshot, data)
+        server.start()
+        for _attempt in range(2):
+            assert "load --replace" in connect("sink", database, server, *ONCE, status=1)
+            assert rows(database) == expected
+            call(server, "APPEND", "k:1", "!")
+            crash(server)
+        connect("load", database, server, "--replace")
+        connect("sink", database, server, "--prefix=k:", "--drop")
+        connect("sink", database, server, *ONCE)
+        assert rows(database) == keys(server) == expected
+
+
 def long_keys_are_counted(_: Source) -> None:
     database = Sqlite()
     longest = "k:".ljust(KEY_BYTES_MAX, "x")
@@ -140,6 +170,7 @@ run(
         flushes_lose_no_unread_change,
         a_flush_that_cannot_save_the_backlog_changes_no_shard,
         a_restored_server_overwrites_no_row,
+        a_volume_snapshot_overwrites_no_row,
         long_keys_are_counted,
         lost_data_causes_a_warning,
         a_cluster_stops_once_another_has_written_its_table,

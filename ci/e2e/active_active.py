@@ -22,6 +22,7 @@ from judge import resp
 from judge.regions import Relay
 from judge.replica_set import Refused, wait_for
 from judge.sharded import ShardedCluster, key_in
+from judge.volumes import restore_snapshot, take_snapshot
 
 BINARY = os.environ["COREWHEEL"]
 # Both directions together. The delay each way is 40 ms.
@@ -248,17 +249,50 @@ class ActiveActive(unittest.TestCase):
     def test_an_expulsion_covers_all_groups_and_partitions(self):
         eu, us, keys = self.region("eu", groups=2), self.region("us"), [key_in(partition) for partition in range(256)]
         eu.move_until(lambda: len(eu.partitions_of("g1")) > 3, "REBALANCE")
-        self.link(eu, us)
+        [relay] = self.relays(us)
+        self.tool(eu, "link", relay.address)
+        self.tool(us, "link", eu.first.leader().peer_address)
         wait_idle(eu, us)
-        peer = us.live()[0]
-        peer.kill()
-        eu.call("REGION", "LINK", "us", peer.peer_address, "EXPEL", 1)
+        relay.is_open.clear()
+        eu.call("REGION", "LINK", "us", relay.address, "EXPEL", 1)
         eu.call("DEL", keys[max(eu.partitions_of("main"))])
         wait_for("both groups to expel", lambda: all("region us is expelled" in node.log() for node in eu.live()))
-        peer.start()
         us.call("MSET", *itertools.chain(*zip(keys, keys, strict=True)))
         wait_for("several attempts to send", lambda: links(us)[0]["sent"] > 4 * len(keys) and links(us)[0]["state"] == "expelled")
         self.assertEqual(contents(eu), {})
+
+    def test_a_region_from_a_volume_snapshot_takes_nothing_back(self):
+        eu, us = self.region("eu"), self.region("us")
+        [node], [peer] = eu.live(), us.live()
+        snapshot = Path(self.enterContext(tempfile.TemporaryDirectory())) / "snapshot"
+        self.link(eu, us, "--counter", "hits:")
+        eu.call("INCR", "hits:a")
+        converge(eu, us)
+        node.kill()
+        take_snapshot(node.dir, snapshot)
+        node.start()
+        eu.call("INCRBY", "hits:a", 10)
+        converge(eu, us)
+
+        # The restored region writes and restarts before the other can tell it anything.
+        node.kill()
+        peer.kill()
+        restore_snapshot(snapshot, node.dir)
+        node.start()
+        self.assertEqual(eu.call("INCR", "hits:a"), 2)
+        node.kill()
+        node.start()
+        peer.start()
+        wait_for("the suspension", lambda: links(eu)[0]["state"] == "suspended" or us.call("GET", "hits:a") != b"11")
+        self.assertEqual(us.call("GET", "hits:a"), b"11")
+        self.assertIn("volume snapshot", self.tool(eu, "status", code=1).stdout)
+
+        for line in ("REGION UNLINK us", "REGION NOCOUNTERS", "FLUSHDB"):
+            eu.call(*line.split())
+        self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
+        eu.call("INCR", "hits:a")
+        converge(eu, us)
+        self.assertEqual(us.call("GET", "hits:a"), b"12")
 
     def test_the_stored_format_resumes(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))

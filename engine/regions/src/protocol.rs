@@ -56,6 +56,7 @@ pub(crate) struct Batch {
     #[rkyv(with = Bytes)]
     pub(crate) pages: Vec<u8>,
     pub(crate) is_behind: bool,
+    pub(crate) is_unverified: bool,
 }
 
 pub(crate) fn peer((db, link, epoch): (u16, u64, u64)) -> Peer {

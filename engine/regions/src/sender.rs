@@ -7,6 +7,7 @@ use replication::{MEMBERS_MAX, Network, RegionReader, RegionWriter};
 use serde_json::{Value, json};
 use shards::Db;
 use shards::change_index::{EXPELLED, Link};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// An expulsion is repeated for the groups and partitions that were unavailable.
 const EXPEL_INTERVAL: Duration = Duration::from_secs(5);
 const ERROR_BYTES_MAX: usize = 512;
+/// The receiver pings every second. A partition that has just moved here is verified within two.
+const UNVERIFIED_PINGS_MAX: u32 = 4;
+const UNVERIFIED: &str = "that region has not connected to this one, so changes are held back; see `corewheel region status` there";
 
 /// A task ends when any of this changes.
 #[derive(Clone, PartialEq, Eq)]
@@ -113,35 +117,61 @@ impl Sender {
         let identify = Request::Identify { namespace: self.db.0.to_string(), caller: String::new() };
         identify.send::<(u16, String, Option<u64>)>(network, node.own_group(), 0).await?;
         let hello = Hello { version: VERSION, namespace: self.namespace.clone(), link: Some((self.own_region.clone(), self.link.id)) };
-        let (mut reader, writer, welcome) = greet(network, address, hello).await?;
+        let (reader, writer, welcome) = greet(network, address, hello).await?;
         if welcome.region != self.link.region {
             return Err(format!("this node is in region {}", welcome.region));
         }
         *learned = welcome.addresses;
         let epoch = welcome.link.ok_or_else(|| format!("it has no link to {}; run `corewheel region link` there", self.own_region))?;
-        let listen = async {
-            loop {
-                let error = within(network, ANSWER_TIMEOUT, reader.receive()).await?;
-                if !error.is_empty() {
-                    return Err(printable(&error));
-                }
-                if self.report(node, |report| report.error.take()).is_some() && self.core == 0 {
-                    tracing::info!("namespace {}: the link to region {} is up", self.namespace, self.link.region);
-                }
-            }
-        };
-        race(listen, self.stream(network, node, writer, epoch)).await
+        let is_unverified = Cell::new(true);
+        race(self.listen(network, node, reader, &is_unverified), self.stream(network, node, writer, epoch, &is_unverified)).await
     }
 
-    async fn stream(&self, network: &Network, node: &dyn Node, mut writer: RegionWriter, epoch: u64) -> Result<Infallible, String> {
+    /// Reports the link's state at each of the receiver's pings.
+    async fn listen(
+        &self,
+        network: &Network,
+        node: &dyn Node,
+        mut reader: RegionReader,
+        is_unverified: &Cell<bool>,
+    ) -> Result<Infallible, String> {
+        let mut unverified_pings = 0;
+        loop {
+            let error = within(network, ANSWER_TIMEOUT, reader.receive()).await?;
+            if !error.is_empty() {
+                return Err(printable(&error));
+            }
+            if is_unverified.get() {
+                unverified_pings += 1;
+                if unverified_pings == UNVERIFIED_PINGS_MAX {
+                    return Err(UNVERIFIED.into());
+                }
+                continue;
+            }
+            unverified_pings = 0;
+            if self.report(node, |report| report.error.take()).is_some() && self.core == 0 {
+                tracing::info!("namespace {}: the link to region {} is up", self.namespace, self.link.region);
+            }
+        }
+    }
+
+    async fn stream(
+        &self,
+        network: &Network,
+        node: &dyn Node,
+        mut writer: RegionWriter,
+        epoch: u64,
+        is_unverified: &Cell<bool>,
+    ) -> Result<Infallible, String> {
         let mut epoch = Some(epoch);
         loop {
             let next_ns = network.now_ns() + BATCH_INTERVAL_NS;
             let read = Request::Read { term: self.term, db: self.db.0, link: self.link.id, epoch: epoch.take() };
-            let Batch { pages, is_behind } = read.send(network, node.own_group(), self.partition).await?;
-            let bytes = writer.send_compressed(&pages).await?;
+            let batch: Batch = read.send(network, node.own_group(), self.partition).await?;
+            is_unverified.set(batch.is_unverified);
+            let bytes = writer.send_compressed(&batch.pages).await?;
             self.report(node, |report| report.sent_bytes += bytes as u64);
-            if let Some(ns) = next_ns.checked_sub(network.now_ns()).filter(|_| !is_behind) {
+            if let Some(ns) = next_ns.checked_sub(network.now_ns()).filter(|_| !batch.is_behind) {
                 network.sleep(Duration::from_nanos(ns)).await;
             }
         }

@@ -6,7 +6,7 @@ use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED};
+use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
@@ -44,7 +44,8 @@ impl Report {
     /// `None` if no core reports on it.
     fn sum(reports: &[(u64, Report)], id: u64) -> Option<Report> {
         reports.iter().filter(|(other, _)| *other == id).map(|(_, report)| report.clone()).reduce(|all, one| Report {
-            error: all.error.or(one.error),
+            // A rollback causes the other cores' errors.
+            error: if one.is_rolled_back() { one.error } else { all.error.or(one.error) },
             expelled: all.expelled.max(one.expelled),
             pending: all.pending + one.pending,
             lag_ms: all.lag_ms.max(one.lag_ms),
@@ -61,10 +62,15 @@ impl Report {
         Report { error: Some("not connected yet".into()), ..Report::default() }
     }
 
+    fn is_rolled_back(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.ends_with(ROLLED_BACK))
+    }
+
     fn state(&self) -> &'static str {
         match self {
             Report { expelled: Some(_), .. } => "expelled",
             Report { error: Some(error), .. } if error.ends_with(EXPELLED) => "expelled",
+            report if report.is_rolled_back() => "suspended",
             Report { error: Some(_), .. } => "down",
             Report { copying_partitions: 1.., .. } => "copying",
             _ => "up",

@@ -128,7 +128,8 @@ impl Context<'_> {
             let pages = self.host.shard().read_link(session, (self.is_served, acknowledges), counts, self.now_ms);
             if let Some(responder) = link.read.take_if(|_| repeats || !pages.as_ref().is_ok_and(Vec::is_empty)) {
                 self.host.log_changes(self.now_ms);
-                self.replies.push((responder, encoded(pages.map(|pages| Batch { pages, is_behind: session.is_behind() }))));
+                let batch = pages.map(|pages| Batch { pages, is_behind: session.is_behind(), is_unverified: session.is_unverified() });
+                self.replies.push((responder, encoded(batch)));
             }
         }
     }
@@ -181,22 +182,27 @@ impl Context<'_> {
 
     fn apply(&mut self, peer: Peer, pages: &[u8]) -> Result<Vec<u16>, String> {
         self.refuse_suspended(peer.db, peer.link)?;
-        let (mut applied, mut is_full) = (Vec::new(), false);
-        for page in Page::split(pages).ok_or("a batch is malformed")? {
+        let mut applied = Vec::new();
+        // Pages are independent. After an error, the others may still free memory, or reveal a rollback.
+        let mut first_error = None;
+        for mut page in Page::split(pages).ok_or("a batch is malformed")? {
             if !(self.is_served)(page.partition) || self.host.is_locked(peer.db, &page) {
                 continue;
             }
-            // The other pages may acknowledge or delete keys, which frees memory.
             if page.has_entries() && !self.host.make_room(peer.db, &page, self.now_ms) {
-                is_full = true;
-                continue;
+                first_error.get_or_insert_with(|| "it has reached maxmemory or the namespace's quota, and cannot evict".into());
+                // Without the acknowledgement, a new leader could not send its own changes, and so could never evict them.
+                page = page.without_changes();
             }
             let counts = self.worker.counts.entry((peer.db, peer.link)).or_default();
             let result = self.host.shard().apply_page(peer, &page, counts, self.now_ms);
             self.host.log_changes(self.now_ms);
-            result.map(|()| applied.push(page.partition.0))?;
+            match result {
+                Ok(()) => applied.push(page.partition.0),
+                Err(error) => _ = first_error.get_or_insert(error),
+            }
         }
-        if is_full { Err("it has reached maxmemory or the namespace's quota, and cannot evict".into()) } else { Ok(applied) }
+        first_error.map_or(Ok(applied), Err)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads pages for a linked region, and merges the pages that it sends.
 
+use super::history::Verdict;
 use super::page::{ABSENT, Entry, RECORD, SHARES, Value, put_entry};
 use super::partition::{COLLECTED_MAX, Partition, Progress, Route, TICK_BITS, Version};
 use super::{PARTITIONS, Page, Position, partitions_from};
@@ -18,6 +19,10 @@ const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
 const RELINKED: &str = "the link was removed or made anew";
 pub const EXPELLED: &str = "expelled: changes went unacknowledged for too long; in one region, unlink, empty the namespace and link again";
+pub const ROLLED_BACK: &str = "this data lacks writes that the other region has received from it, as after a restore from a volume \
+    snapshot or from older files; unlink, empty the namespace and link again";
+/// The other region's view of [`ROLLED_BACK`].
+const PEER_ROLLED_BACK: &str = "its data lacks writes that it has already sent; see `corewheel region status` there";
 const MISSING: &str =
     "changes are missing after a failover; if this lasts, a region was restored, and must unlink, be emptied and link again";
 
@@ -55,6 +60,16 @@ struct Cursor {
     position: Option<Position>,
     /// The namespace's event count at the last page, if that left nothing to send.
     read_at: Option<u64>,
+    /// Whether the last page withheld the changes.
+    is_unverified: bool,
+}
+
+/// A partition's next page.
+enum Read {
+    /// Its header, and its cost.
+    Changes(Page<'static>, usize),
+    /// Only an acknowledgement, with which the other region can [verify](super::history) its own data.
+    Unverified(Page<'static>),
 }
 
 impl Session {
@@ -64,13 +79,20 @@ impl Session {
 
     /// Makes every partition send a page, by which the receiver notices what it has lost.
     pub fn repeat(&mut self) {
-        self.cursors.iter_mut().for_each(|cursor| cursor.read_at = None);
+        for cursor in &mut self.cursors {
+            *cursor = Cursor { position: cursor.position, ..Cursor::default() };
+        }
         self.idle_at = None;
     }
 
     /// Whether the last batch left something to send.
     pub fn is_behind(&self) -> bool {
         self.idle_at.is_none()
+    }
+
+    /// Whether a partition withholds its changes until a page of the other region arrives.
+    pub fn is_unverified(&self) -> bool {
+        self.cursors.iter().any(|cursor| cursor.is_unverified)
     }
 }
 
@@ -105,10 +127,18 @@ impl Shard {
             }
             let cursor = &mut session.cursors[usize::from(id.0)];
             entries.clear();
-            let (page, spent) =
-                self.with_index(peer.db, id, now, |partition| partition.read_page(peer, cursor.position, &mut entries, counts))?;
+            let read = self.with_index(peer.db, id, now, |partition| partition.read_page(peer, cursor.position, &mut entries, counts))?;
+            let (page, spent) = match read {
+                Read::Changes(page, spent) => (page, spent),
+                Read::Unverified(page) => {
+                    page.put(&mut batch);
+                    *cursor = Cursor { position: None, read_at: Some(events), is_unverified: true };
+                    continue;
+                }
+            };
             Page { entries: &entries, ..page }.put(&mut batch);
-            *cursor = Cursor { position: Some(page.to), read_at: (page.is_complete && page.to.is_copied()).then_some(events) };
+            let read_at = (page.is_complete && page.to.is_copied()).then_some(events);
+            *cursor = Cursor { position: Some(page.to), read_at, is_unverified: false };
             session.idle_at = session.idle_at.and(cursor.read_at);
             // The initial copy takes smaller steps, since it need not keep up with writers.
             cost += spent * if page.from.is_copied() { 1 } else { 4 };
@@ -135,6 +165,7 @@ impl Partition<'_> {
         if self.progress(peer.link).epoch < peer.epoch {
             self.set_progress(peer.link, Progress { epoch: peer.epoch, ..Progress::default() });
             self.state.waiting.remove(&peer.link);
+            self.state.history.forget_rollback(peer.link);
             self.note_event();
         }
         match self.progress(peer.link) {
@@ -144,15 +175,29 @@ impl Partition<'_> {
         }
     }
 
-    /// Appends a page's entries to `out`, and returns its header and cost.
-    fn read_page(
-        &mut self,
-        peer: Peer,
-        sent: Option<Position>,
-        out: &mut Vec<u8>,
-        counts: &mut Counts,
-    ) -> Result<(Page<'static>, usize), String> {
-        let (progress, origin) = (self.join(peer)?, self.definition.origin);
+    /// Appends a page's entries to `out`.
+    fn read_page(&mut self, peer: Peer, sent: Option<Position>, out: &mut Vec<u8>, counts: &mut Counts) -> Result<Read, String> {
+        let progress = self.join(peer)?;
+        let origin = self.definition.origin;
+        let history = &self.state.history;
+        // A region that never received the lost writes cannot tell, and would pass this one's later changes on.
+        if self.definition.links.iter().any(|link| history.verdict(link.id) == Verdict::RolledBack) {
+            return Err(ROLLED_BACK.into());
+        }
+        let acknowledgement = Page {
+            partition: self.id,
+            from: Position::default(),
+            to: Position::default(),
+            acknowledged: progress.received,
+            is_complete: false,
+            origin,
+            counters: self.definition.counters_digest(),
+            entries: &[],
+        };
+        if history.verdict(peer.link) == Verdict::Unverified {
+            return Ok(Read::Unverified(acknowledgement));
+        }
+
         let acknowledged = progress.acknowledged;
         let from = self.resume(sent.filter(|sent| sent.sequence >= acknowledged.sequence).unwrap_or(acknowledged));
         let (mut to, mut previous, mut cost, mut is_complete) = (from, from.sequence, 0, true);
@@ -181,9 +226,7 @@ impl Partition<'_> {
                 }
             }
         }
-        let counters = self.definition.counters_digest();
-        let page = Page { partition: self.id, from, to, acknowledged: progress.received, is_complete, origin, counters, entries: &[] };
-        Ok((page, cost + out.len()))
+        Ok(Read::Changes(Page { from, to, is_complete, ..acknowledgement }, cost + out.len()))
     }
 
     fn put_value(&self, key: &Key<'_>, change: Option<[u64; 4]>, out: &mut Vec<u8>, counts: &mut Counts) {
@@ -209,7 +252,7 @@ impl Partition<'_> {
         }
     }
 
-    /// Checks everything that can fail, before anything changes.
+    /// Checks everything else that can fail, before any key changes.
     fn check<'p>(&self, page: &Page<'p>, progress: &Progress) -> Result<Vec<Entry<'p>>, String> {
         if page.counters != self.definition.counters_digest() {
             return Err("the regions declare different counter prefixes".into());
@@ -230,8 +273,20 @@ impl Partition<'_> {
         page.parse().filter(|entries| entries.iter().all(is_valid)).ok_or_else(|| "a page is malformed, or from a newer release".into())
     }
 
+    /// Lets the sender read the withheld changes, or report why it cannot.
+    fn verify_link(&mut self, link: u64, page: &Page<'_>) -> Result<(), String> {
+        let earlier = self.state.history.verdict(link);
+        let verdict = self.verify(link, page.acknowledged.sequence);
+        if verdict != earlier {
+            let (namespace, index) = self.note_event();
+            namespace.changed_at[index] = namespace.events;
+        }
+        if verdict == Verdict::RolledBack { Err(PEER_ROLLED_BACK.into()) } else { Ok(()) }
+    }
+
     fn apply_page(&mut self, peer: Peer, page: &Page<'_>, counts: &mut Counts) -> Result<(), String> {
         let before = self.join(peer)?;
+        self.verify_link(peer.link, page)?;
         let entries = self.check(page, &before)?;
         let mut progress = Progress { acknowledged: page.acknowledged, ..before };
         if page.is_complete {
@@ -241,7 +296,7 @@ impl Partition<'_> {
         if page.to.sequence >= before.received.sequence {
             let copies = !before.received.has_copied(page.to);
             progress.received = Position { copy: if copies { page.to.copy } else { before.received.copy }, ..page.to };
-            self.state.clock = self.state.clock.max(page.to.sequence);
+            self.advance_clock(page.to.sequence);
             for entry in entries.iter().filter(|entry| entry.change.map_or(copies, |(sequence, _)| sequence > before.received.sequence)) {
                 counts.received += 1;
                 self.merge(entry, page, before.source(peer.link), counts);

@@ -6,6 +6,7 @@
 mod codec;
 mod counter;
 mod definition;
+mod history;
 mod link;
 mod maintenance;
 mod page;
@@ -17,7 +18,7 @@ mod sink;
 mod tests;
 
 pub use definition::{Definition, Definitions, Link, Sink};
-pub use link::{Counts, EXPELLED, Peer, Session};
+pub use link::{Counts, EXPELLED, Peer, ROLLED_BACK, Session};
 pub use maintenance::Backlog;
 pub use page::{Page, Position};
 pub use rules::refusal;
@@ -44,6 +45,8 @@ pub(crate) struct ChangeIndex {
     /// Those that are not empty.
     definitions: Definitions,
     namespaces: BTreeMap<Db, Namespace>,
+    /// Rises whenever the shard does not lead, since another leader may then send changes.
+    tenure: u64,
     /// Whether a client's command is running, as opposed to replay or a rollback.
     pub(crate) is_capturing: bool,
     /// Whether a savepoint may still revert the captured keys.
@@ -130,6 +133,7 @@ impl Shard {
         let index = &mut self.change_index;
         index.captured.retain(|(db, ..)| newest.contains_key(db));
         index.is_held &= definitions.is_some();
+        index.tenure += u64::from(definitions.is_none());
         index.namespaces.retain(|db, _| newest.contains_key(db));
         for (db, definition) in &newest {
             let id = |partition| StoreId { db: db.0, name: format!("{CHANGE_INDEX_PREFIX}{{{}}}", tag_of(partition)).as_bytes().into() };

@@ -108,6 +108,12 @@ impl<'a> Page<'a> {
         input.is_empty().then_some(pages)
     }
 
+    /// The same acknowledgement with an empty range, which continues from any position.
+    pub fn without_changes(&self) -> Page<'a> {
+        let start = Position::default();
+        Page { from: start, to: start, is_complete: false, entries: &[], ..*self }
+    }
+
     /// Whether it is more than an acknowledgement.
     pub fn has_entries(&self) -> bool {
         !self.entries.is_empty()

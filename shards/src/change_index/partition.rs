@@ -1,6 +1,7 @@
 //! The index of one partition: its rows, and the state that is derived from them.
 
 use super::codec::{put_numbers, take_numbers};
+use super::history::{History, NO_HISTORY};
 use super::{Definition, Namespace, Position};
 use crate::key::{Db, Key, PartitionId};
 use crate::shard::Shard;
@@ -12,6 +13,7 @@ pub(super) const COUNTER: u8 = b'c';
 pub(super) const COUNTER_DUE: u8 = b'd';
 pub(super) const SAVED_ENTRY: u8 = b'e';
 pub(super) const SAVED_KEY: u8 = b'f';
+pub(super) const CEILING: u8 = b'g';
 const HEADER: &[u8] = b"h";
 const DEFINITION: &[u8] = b"n";
 const PROGRESS: u8 = b'p';
@@ -97,6 +99,7 @@ pub(super) struct State {
     collected: u64,
     /// For each consumer that is behind: its acknowledged sequence, and since when a change has followed that.
     pub(super) waiting: BTreeMap<u64, (u64, u64)>,
+    pub(super) history: History,
 }
 
 /// An open index, with the shard that holds its keys.
@@ -162,13 +165,25 @@ impl State {
                 state.clock = state.clock.max(clock);
             }
         }
+        state.start_tenure(shard.change_index.tenure);
         state
+    }
+
+    #[cold]
+    fn start_tenure(&mut self, tenure: u64) {
+        let has_index = self.version > 0;
+        self.history = History::new(tenure, if has_index { self.clock } else { NO_HISTORY });
     }
 }
 
 impl<'a> Partition<'a> {
     pub(super) fn open(shard: &'a mut Shard, mut rows: Editor, definition: &'a Definition, (db, id): (Db, PartitionId), now: u64) -> Self {
-        let state = rows.cache().take().and_then(|cache| cache.downcast().ok()).unwrap_or_else(|| State::load(shard, &rows));
+        let cached = rows.cache().take().and_then(|cache| cache.downcast::<State>().ok());
+        let mut state = cached.unwrap_or_else(|| State::load(shard, &rows));
+        // The cache outlives another leader's tenure if that has changed no row.
+        if !state.history.is_of(shard.change_index.tenure) {
+            state.start_tenure(shard.change_index.tenure);
+        }
         Partition { shard, rows, state, definition, db, id, now }
     }
 
@@ -186,8 +201,15 @@ impl<'a> Partition<'a> {
     }
 
     pub(super) fn tick(&mut self) -> u64 {
-        self.state.clock = (self.state.clock + 1).max(self.now << TICK_BITS);
+        self.advance_clock((self.state.clock + 1).max(self.now << TICK_BITS));
         self.state.clock
+    }
+
+    pub(super) fn advance_clock(&mut self, timestamp: u64) {
+        if timestamp > self.state.clock {
+            self.store_ceilings();
+            self.state.clock = timestamp;
+        }
     }
 
     fn store_header(&mut self) {
@@ -212,6 +234,7 @@ impl<'a> Partition<'a> {
         for (id, _) in self.state.progress.extract_if(.., |id, _| self.definition.consumers().all(|consumer| consumer != *id)) {
             self.rows.set(&row_key(PROGRESS, id), None);
         }
+        self.forget_former_consumers();
     }
 
     pub(super) fn discard_changes(&mut self) {

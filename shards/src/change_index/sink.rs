@@ -1,5 +1,6 @@
 //! Reads changes for a sink. The sink stores its cursor with what it has written, and acknowledges by passing it back.
 
+use super::history::{NO_HISTORY, Verdict};
 use super::partition::{COLLECTED_MAX, Partition, Progress};
 use super::{PARTITIONS, Position, Sink, partitions_from};
 use crate::command::{Call, Handler, find};
@@ -10,6 +11,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 /// One shard's work for a reply, in bytes. A single value may exceed it.
 const REPLY_BYTES: usize = if cfg!(test) { 1024 } else { 512 << 10 };
+
+const ROLLED_BACK: &[u8] = b"-SUSPENDED this data lacks writes that the sink has read, and would overwrite newer rows; run `connect load \
+    --replace` and `connect sink --drop`\r\n";
 
 /// A sink's ID, and its position in every partition.
 pub struct SinkCursor(Vec<u64>);
@@ -26,6 +30,8 @@ pub struct SinkPage {
     /// That many RESP2 arrays.
     pub(super) entries: Vec<u8>,
     positions: Vec<(u16, u64, u64)>,
+    /// Whether the cursor shows that a partition has [gone back in time](super::history).
+    pub(super) is_rolled_back: bool,
 }
 
 impl SinkCursor {
@@ -54,6 +60,9 @@ impl SinkCursor {
 
     /// Writes the reply to `SINK READ`: the next cursor, the time, the served and complete partitions, the flushed ones, and the entries.
     pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
+        if pages.iter().any(|page| page.is_rolled_back) {
+            return reply.raw(ROLLED_BACK);
+        }
         pages.iter().for_each(|page| self.advance(page));
         reply.array(6);
         reply.bulk(&self.encode());
@@ -107,6 +116,12 @@ impl Shard {
 impl Partition<'_> {
     fn read_sink(&mut self, sink: &Sink, given: Position, page: &mut SinkPage, cost: &mut usize) {
         self.store_definition();
+        // A partition that has lost its whole index has no older values of the sink's rows, so it starts a new copy.
+        let acknowledged = if self.ceiling(sink.id) == NO_HISTORY { 0 } else { given.sequence };
+        if self.verify(sink.id, acknowledged) == Verdict::RolledBack {
+            page.is_rolled_back = true;
+            return;
+        }
         let (known, flushed_at, mut to) = (self.progress(sink.id).acknowledged, self.state.flushed_at, self.resume(given));
         if !(known.sequence.max(1)..=self.state.clock).contains(&given.sequence) {
             // The sink is new, or one side has lost data.

@@ -1,5 +1,7 @@
 //! Regions as single shards, with a network that delays, repeats and loses batches.
 
+mod rollbacks;
+
 use super::*;
 use crate::command::test_support::{command_of, execute, with_args};
 use crate::key::KeySeed;
@@ -65,8 +67,14 @@ impl Region {
         self.shard.peek(DB, &self.shard.key(key.as_bytes()), self.now).map(|found| String::from_utf8_lossy(found.value).into())
     }
 
-    /// Continues with the follower's stores, which have no derived state.
+    /// Changes leaders while the links' connections stay open.
     fn fail_over(&mut self) {
+        self.swap_stores();
+        self.shard.change_index.tenure += 1;
+    }
+
+    /// Continues with the follower's stores, whose derived state a replay resets.
+    fn swap_stores(&mut self) {
         self.shard.drain_change_log(|_, logged| {
             if let Logged::Store(id, _, effects) = logged {
                 self.follower.replay_store(DB, &id.name, effects).unwrap();
@@ -444,6 +452,7 @@ impl Reader {
         if self.deletes_on_flush && !page.flushed.is_empty() {
             self.table.clear();
         }
+        assert!(!page.is_rolled_back);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut input = &page.entries[..];
         while let Ok(Some((Value::Array(entry), length))) = Value::take(input) {
@@ -503,6 +512,8 @@ fn damaged_pages_and_definitions_cause_no_panic() {
         let mut world = World::new(&[0, 0]);
         world.regions[0].run("set {t}copied v");
         world.link(0, 1);
+        world.send(1);
+        world.receive(1);
         let lines = ["incr n{t}", "del {t}a", "zadd {t}z 1 m", "hsetex {t}h ex 9 fields 1 f v", "json.set {t}j $ [1]"];
         world.regions[0].run(lines[rng.below(lines.len())]);
         world.send(0);
