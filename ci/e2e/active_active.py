@@ -21,6 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.regions import Relay
 from judge.replica_set import Refused, wait_for
+from judge.server import Server
 from judge.sharded import ShardedCluster, key_in
 from judge.volumes import restore_snapshot, take_snapshot
 
@@ -306,6 +307,13 @@ class ActiveActive(unittest.TestCase):
         for prefix, sinks in (("key:2", 1), ("other:", 0)):
             report = eu.call("NAMESPACE", "ERASE", 0, prefix)
             self.assertEqual(report[report.index(b"skipped-stores") + 1], sinks)
+
+    def test_a_stored_ceiling_still_reveals_the_rollback(self):
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        subprocess.run(["tar", "-C", root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v6-ceilings.tar.xz"], check=True)
+        with Server([BINARY, "server"], extra=["--dir", str(root / "data")]) as server, server.client() as client:
+            wait_for("recovery", lambda: client.call("GET", "key") == b"later")
+            self.assertIn("lacks writes", client.call("SINK", "READ", "sink", (root / "cursor").read_bytes()))
 
     def test_mistakes_are_explained_and_an_absent_region_is_expelled(self):
         eu, us, stranger = self.region("eu"), self.region("us"), self.region("x", secret="another secret of enough bytes")
