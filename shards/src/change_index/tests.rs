@@ -253,7 +253,7 @@ fn the_newest_write_wins_and_no_region_goes_back() {
 #[test]
 fn regions_with_data_converge_when_they_link_at_any_time() {
     // In the last seed, two copies of a key follow each other around a ring.
-    for seed in seeds().chain([1002]) {
+    for seed in seeds().chain([1658]) {
         let rng = &mut Rng::new(seed);
         let (mut world, links) = random_world(rng);
         for step in 0..=links.len() * 120 {
