@@ -10,6 +10,7 @@
 
 mod acl_log;
 pub mod audit;
+mod compat;
 mod jwt;
 mod lockout;
 mod password;

@@ -1,10 +1,7 @@
 //! A plaintext password from the configuration.
 
 use super::{Defaults, Password};
-use base::text_file::strip_bom;
-use std::path::Path;
-use std::{fmt, fs};
-use zeroize::Zeroizing;
+use std::fmt;
 
 /// A password. Never printed.
 #[derive(Clone, PartialEq, Eq)]
@@ -14,21 +11,6 @@ impl Secret {
     /// Wraps a password.
     pub fn new(bytes: &[u8]) -> Secret {
         Secret(bytes.into())
-    }
-
-    /// Reads the first line of a file.
-    ///
-    /// # Errors
-    /// If the file is unreadable or the line is empty.
-    pub fn read(path: &Path) -> Result<Secret, String> {
-        let text = Zeroizing::new(fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?);
-        let text = strip_bom(&text).map_err(|reason| format!("{}: {reason}", path.display()))?;
-        let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if line.is_empty() {
-            return Err(format!("{}: the first line, which is the password, is empty", path.display()));
-        }
-        Ok(Secret::new(line))
     }
 
     /// The plaintext.

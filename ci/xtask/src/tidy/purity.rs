@@ -65,8 +65,8 @@ const PURE: &[Pure] = &[
             "engine/persistence/src/raft_log/standalone_wal.rs",
             "engine/src/runtime/replication_shard.rs",
             // Small files that are read at startup or by an administrative command.
+            "engine/auth/src/compat.rs",
             "engine/auth/src/jwt",
-            "engine/auth/src/secret.rs",
             "engine/auth/src/users.rs",
             "engine/src/commands/info.rs",
             "engine/src/commands/metrics.rs",
