@@ -153,6 +153,9 @@ class FullVolumes(unittest.TestCase):
         server, info = self.archive_on_a_small_volume(not_a_directory)
         self.assertEqual(info["archive_gaps"], "1")
         self.assertIn("the archive has a gap", tool(server.port, "status")[1])
+        server.kill()
+        server.start()
+        wait_for("the gap after a restart", lambda: "the archive has a gap" in tool(server.port, "status")[1])
 
     def test_an_available_archive_is_updated_early_and_gets_no_gap(self) -> None:
         _, info = self.archive_on_a_small_volume(Path(self.enterContext(tempfile.TemporaryDirectory())))

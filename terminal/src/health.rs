@@ -13,7 +13,7 @@ const SATURATED: f64 = 0.95;
 const REPLICA_LAG_S_MAX: f64 = 10.0;
 /// A replica set member that is missing more log entries than this is lagging.
 const MEMBER_LAG_ENTRIES_MAX: f64 = 10_000.0;
-/// A gap in the archive is a problem for this long. It cannot be repaired, but must be noticed.
+/// A gap in the archive is a problem until a new backup closes it, and at least for this long. It cannot be repaired, but must be noticed.
 const ARCHIVE_GAP_REPORTED_S: u64 = 86_400;
 
 /// A health problem.
@@ -90,7 +90,7 @@ fn archive_gap(info: &Info) -> Option<Problem> {
     let gap_ms = info.count("archive_last_gap_ms").filter(|gap_ms| *gap_ms > 0)?;
     let now_ms = info.count("server_time_usec")? / 1000;
     let age_s = now_ms.saturating_sub(gap_ms) / 1000;
-    (age_s < ARCHIVE_GAP_REPORTED_S).then(|| Problem {
+    (info.is("archive_gap_open", "1") || age_s < ARCHIVE_GAP_REPORTED_S).then(|| Problem {
         what: format!("the archive has a gap: unarchived WAL was deleted {} ago", span(age_s)),
         fix: "make the archive available; to outlast longer outages, enlarge the data volume or --archive-kept-bytes".to_owned(),
     })
@@ -278,7 +278,11 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_gap_is_reported_for_a_day() {
+    fn an_archive_gap_is_reported_for_a_day_and_while_it_is_open() {
+        check(
+            "archive_last_gap_ms:1000 archive_gap_open:1 server_time_usec:86401000000",
+            &["the archive has a gap: unarchived WAL was deleted 1 day ago"],
+        );
         check("archive_last_gap_ms:1000 server_time_usec:61000000", &["the archive has a gap: unarchived WAL was deleted 1 minute ago"]);
         check("archive_last_gap_ms:1000 server_time_usec:86401000000", &[]);
         check("archive_last_gap_ms:0 server_time_usec:61000000", &[]);

@@ -12,8 +12,18 @@ pub struct Archive {
     rounds: AtomicU64,
     failures: AtomicU64,
     gaps: AtomicU64,
-    last_gap_ms: AtomicU64,
+    last_gap: Mutex<Option<Gap>>,
     failure: Mutex<Option<String>>,
+}
+
+/// A deletion of unarchived WAL.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// When it happened, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The archive has no backup from after it yet.
+    pub is_open: bool,
 }
 
 /// A copy of the values in an [`Archive`].
@@ -64,17 +74,16 @@ impl Archive {
         self.gaps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Like [`Archive::note_gap`], with the time in Unix milliseconds.
+    /// Records the last gap, which may be from before the server started.
     #[doc(hidden)]
-    pub fn note_gap_at(&self, now_ms: u64) {
-        self.last_gap_ms.store(now_ms, Ordering::Relaxed);
-        self.note_gap();
+    pub fn set_last_gap(&self, gap: Gap) {
+        *self.last_gap.lock().expect("the lock is not poisoned") = Some(gap);
     }
 
-    /// When unarchived files were last deleted, or 0.
+    /// The last gap, if there was one.
     #[doc(hidden)]
-    pub fn last_gap_ms(&self) -> u64 {
-        self.last_gap_ms.load(Ordering::Relaxed)
+    pub fn last_gap(&self) -> Option<Gap> {
+        *self.last_gap.lock().expect("the lock is not poisoned")
     }
 
     /// The current status; `None` if archiving is disabled.

@@ -628,6 +628,7 @@ fn write_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     fields!(text, "archive_enabled": u8::from(archive.is_some()));
     let Some(archive) = archive else { return };
     let lag_ms = ctx.now().wall.0.saturating_sub(archive.until_ms);
+    let last_gap = ctx.shared().archive.last_gap();
     fields!(text,
         "archive_until_ms": archive.until_ms,
         "archive_lag_ms": if archive.until_ms == 0 { -1 } else { lag_ms as i64 },
@@ -635,7 +636,8 @@ fn write_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         "archive_rounds": archive.rounds,
         "archive_failures": archive.failures,
         "archive_gaps": archive.gaps,
-        "archive_last_gap_ms": ctx.shared().archive.last_gap_ms(),
+        "archive_last_gap_ms": last_gap.map_or(0, |gap| gap.time_ms),
+        "archive_gap_open": u8::from(last_gap.is_some_and(|gap| gap.is_open)),
         "archive_last_status": if archive.failure.is_some() { "err" } else { "ok" },
     );
 }

@@ -7,6 +7,7 @@
 //! While archiving is on, the server renames obsolete segments instead of deleting them, and this thread deletes them once they are
 //! stored. If the store is unavailable, they accumulate up to the limits in `retention`.
 
+mod gap;
 mod retention;
 
 use super::catalog::{Catalog, FileKind, Kept, catalog_names, node_text};
@@ -158,6 +159,7 @@ impl ArchiveWorker {
             }
         }
         let backup = ArchiveBackup::begin(&self.retention, &store, &lock)?;
+        self.retention.close_gap();
         self.retention.delete_archived(&backup.known)?;
         let clock_ms = backup.catalog.clock_ms;
         self.backup = Some(backup);
@@ -265,6 +267,7 @@ mod tests {
     use base::slot_map::SlotMap;
     use engine::shared_state::SharedState;
     use netio::{MonotonicNs, WallMs};
+    use persistence::archive::Gap;
     use persistence::data_dir::kept;
     use shards::wal::{Lsn, segment_name};
     use std::fs;
@@ -344,11 +347,18 @@ mod tests {
         worker.retention.enforce_limits().unwrap();
         assert_eq!((stats(&worker).kept_bytes, stats(&worker).gaps, left.exists()), (0, 1, false));
         assert!(stats(&worker).failure.unwrap().contains("cannot create the store"));
+        let gap = worker.server.archive().last_gap().unwrap();
+        let gap_after_restart = || self::worker(&data, away.to_str().unwrap(), 1 << 30).server.archive().last_gap().unwrap();
+        assert!(gap.is_open);
+        assert_eq!(gap_after_restart(), gap);
         // The store is available again, and the archive is complete from the newest snapshot on.
         write_snapshot(&data, 4, (2, 2), 15);
         fs::remove_file(&away).unwrap();
         worker.round();
         assert_eq!((stats(&worker).rounds, stats(&worker).failure), (1, None));
+        assert_eq!(gap_after_restart(), Gap { is_open: false, ..gap });
+        fs::write(data.join(gap::FILE_NAME), b"").unwrap();
+        assert!(gap_after_restart().is_open, "a full volume leaves an empty file");
     }
 
     #[test]

@@ -3,10 +3,12 @@
 //! This has its own thread, because an upload to an unavailable store can block for minutes. All waiting segments are deleted together,
 //! since WAL after a gap is useless.
 
+use super::gap;
 use crate::backup::collect::{Capture, Scope};
 use crate::backup::wal_reader::names;
 use crate::{ToolError, now_ms};
 use config::archive::ArchiveConfig;
+use persistence::archive::Gap;
 use persistence::data_dir::KEPT;
 use persistence::server::Server;
 use std::collections::BTreeSet;
@@ -41,6 +43,11 @@ struct State {
 
 impl Retention {
     pub(super) fn new(config: &ArchiveConfig, server: Arc<dyn Server>) -> Retention {
+        match gap::read(&config.dir) {
+            Ok(Some(gap)) => server.archive().set_last_gap(gap),
+            Ok(None) => {}
+            Err(error) => tracing::warn!("cannot read {}: {error}", config.dir.join(gap::FILE_NAME).display()),
+        }
         Retention { dir: config.dir.clone(), kept_bytes_max: config.kept_bytes_max, server, state: Mutex::default() }
     }
 
@@ -91,11 +98,29 @@ impl Retention {
             return Ok(());
         };
         *state = State { has_gap: true, short_since: None };
-        archive.note_gap_at(now_ms());
+        archive.note_gap();
+        // First, so that a crash cannot hide the deletion.
+        self.record(Gap { time_ms: now_ms(), is_open: true });
         waiting.iter().try_for_each(|(_, path)| delete(path))?;
         tracing::error!("deleted {bytes} bytes of unarchived WAL, {cause}: the archive has a gap up to the newest snapshot");
         archive.note_kept(0);
         Ok(())
+    }
+
+    /// Call when a new backup is complete. It closes the last gap, unless that is later than its capture.
+    pub(super) fn close_gap(&self) {
+        let state = self.lock();
+        if let Some(gap) = self.server.archive().last_gap().filter(|gap| gap.is_open && !state.has_gap) {
+            self.record(Gap { is_open: false, ..gap });
+        }
+    }
+
+    /// A failure to save the gap stops nothing: the WAL needs the space more urgently.
+    fn record(&self, gap: Gap) {
+        self.server.archive().set_last_gap(gap);
+        if let Err(error) = gap::write(&self.dir, gap) {
+            tracing::warn!("cannot write {}: {error}", self.dir.join(gap::FILE_NAME).display());
+        }
     }
 
     /// Whether the next snapshot would leave too little space for the WAL.
