@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.replica_data import CORES, error_of, stale, write_every_type
 from judge.replica_set import TIMEOUT_S, Node, Refused, wait_for
-from judge.sharded import PARTITION_SLOTS, ShardedCluster, slot_of
+from judge.sharded import PARTITION_SLOTS, ShardedCluster, key_in, slot_of
 
 BLOCKING = ["BLPOP queue 0", "BLMOVE {m}from {m}to LEFT LEFT 0", "XREAD BLOCK 0 STREAMS stream $", "KV.WATCH other BLOCK 0"]
 BLOCKING += ["JOB.CLAIM idle LEASE 1000 BLOCK 0"]
@@ -162,6 +162,41 @@ def only_owned_keys_are_served(node: Node, follower: Node) -> None:
     wait_for("the follower's map", lambda: stale(follower, "GET", foreign[0]) == error_of(node, "GET", foreign[0]))
 
 
+def a_follower_reports_no_false_miss(cluster: ShardedCluster, leader: Node, follower: Node) -> None:
+    """A script holds up the follower's replay of a move, so the reads that it admits meanwhile run after the partition has left."""
+    partition = slot_of("kv") // PARTITION_SLOTS
+    wait_for("the pin", lambda: leader.call("REPLICASET", "PIN", partition, "main"))
+    cluster.wait_moved()
+    string, members = key_in(partition, "string:"), key_in(partition, "set:")
+    far = key_in(max(cluster.partitions_of("main"), key=lambda other: abs(other - partition)), "far:")
+    for command in (f"SET {string} value", f"SADD {members} member", f"SADD {far} member", "KV.PUT moving value"):
+        leader.call(*command.split())
+    wait_for("the follower's copy", lambda: stale(follower, "KV.GET", "moving") == leader.call("KV.GET", "moving"))
+    follower.call("CONFIG", "SET", "busy-reply-threshold", 600_000)
+    reads = [f"SMEMBERS {members}", f"MGET {string} {far}", f"SINTER {members} {far}", "KV.GET moving", f"GET {string}"]
+    reads += [f"MULTI; SINTER {members} {far}; EXEC", f"EVAL_RO return(redis.call('GET',KEYS[1])) 1 {string}"]
+    with leader.client() as client:
+        values = {read: [client.call(*command.split()) for command in read.split(";")][-1] for read in reads}
+    with contextlib.ExitStack() as stack:
+
+        def admit(commands: list[list[str]]) -> resp.Client:
+            client = stack.enter_context(follower.client())
+            client.send(b"".join(map(resp.encode, [["READONLY"], *commands])))
+            assert client.value() == b"OK"
+            return client
+
+        admit([["EVAL_RO", "while true do end", "1", string]])
+        wait_for("the plan", lambda: leader.call("REPLICASET", "PIN", partition, "second"))
+        wait_for("the release", lambda: error_of(leader, "GET", string).startswith("MOVED "))
+        released_index = leader.status()["commit_index"]
+        wait_for("the follower's log", lambda: follower.status()["commit_index"] >= released_index)
+        clients = [admit([command.split() for command in read.split(";")]) for read in reads]
+        follower.call("SCRIPT", "KILL")
+        replies = {read: [client.value() for _ in read.split(";")][-1] for read, client in zip(reads, clients, strict=True)}
+    assert all(reply == values[read] or "TRYAGAIN" in str(reply) or "MOVED" in str(reply) for read, reply in replies.items()), replies
+    cluster.wait_moved()
+
+
 def main() -> None:
     with ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--enable-debug-command", "yes"], cores=CORES) as cluster:
         cluster.first.cores = CORES[1:]
@@ -172,6 +207,7 @@ def main() -> None:
         a_full_target_refuses(cluster, second, first)
         writes_survive_a_crash(cluster, second, first)
         only_owned_keys_are_served(first, follower)
+        a_follower_reports_no_false_miss(cluster, first, follower)
         cluster.groups["main"].verify()
 
 

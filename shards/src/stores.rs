@@ -7,6 +7,7 @@ mod layouts;
 
 use crate::command::{COMMANDS, Call, Command, Flags, find};
 use crate::key::{Db, PartitionId};
+use crate::partitions::RELEASED;
 use crate::replay::refused;
 use crate::shard::Shard;
 use crate::slot::Slot;
@@ -14,7 +15,7 @@ use crate::wal::LogError;
 use crate::wire::{Args, Reply};
 use services::SERVICES;
 use std::sync::LazyLock;
-use store::{Outcome, Service, Value};
+use store::{Outcome, Scope, Service, Value};
 
 pub(crate) use layouts::tag_of;
 #[doc(hidden)]
@@ -129,6 +130,12 @@ pub(crate) fn execute(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let args: Vec<&[u8]> = call.args.iter_from(1).collect();
     let attempt = std::mem::take(&mut shard.store_host.attempt);
     let id = shard.layouts().routed_name(declared, &args, call.db, call.key.slot).map(|name| StoreId { db: call.db.0, name: name.into() });
+    if shard.may_have_released()
+        && declared.command.scope != Scope::Each
+        && id.as_ref().is_ok_and(|id| shard.has_released(partition_of(id)))
+    {
+        return call.reply.raw(RELEASED);
+    }
     match shard.change_stores(|stores| stores.execute_on(id, declared.command, &args, call.now, &attempt)) {
         Ok(Outcome::Reply(value)) => write_value(&value, &mut call.reply),
         Ok(Outcome::Wait(id, wait)) => {

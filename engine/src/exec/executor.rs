@@ -23,6 +23,7 @@ use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
 use shards::cold::Reader;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, keys_of};
+use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
@@ -148,6 +149,9 @@ impl Executor {
         let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
         let reply_from = out.len();
         let evicted_before = self.shard.counts().evicted;
+        if self.shard.may_have_released() && self.has_released_keys(job) {
+            return self.reject(job, RELEASED, out, started_ns, clock);
+        }
         if self.shard.spills() {
             self.evict_unreadable_keys(job);
         }

@@ -11,6 +11,7 @@ use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::wire::Args;
+use shards::{PartitionId, Shard, Slot};
 use std::ops::Range;
 
 /// The keys that a command names.
@@ -32,6 +33,12 @@ impl Transaction {
         let may_write =
             |request: &Request| is_script(request) && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY);
         waiting.count() > 0 || (executor.shard.is_spill_behind() && self.requests.iter().any(may_write))
+    }
+
+    /// Whether a follower's shard has [released](Shard::has_released) a declared key. Those of other shards are unknown to it.
+    pub(crate) fn has_released_keys(&self, shard: &Shard) -> bool {
+        let mut keys = self.requests.iter().flat_map(|request| named_keys(request.command, request.args()));
+        shard.may_have_released() && keys.any(|key| shard.has_released(PartitionId::of(Slot::of(key))))
     }
 
     pub(crate) fn footprint(&self) -> Footprint<'_> {

@@ -22,6 +22,10 @@ use std::collections::BTreeMap;
 /// The reserved database number of a [`Change`]'s WAL entry.
 pub const PARTITIONS_DB: Db = Db(u16::MAX - 2);
 
+/// The error reply for a request that [`Shard::has_released`] applies to.
+#[doc(hidden)]
+pub const RELEASED: &[u8] = b"-TRYAGAIN the partition has just moved to another group\r\n";
+
 /// Keys per database that [`Shard::partition_usage`] samples.
 const USAGE_SAMPLES: usize = 64;
 
@@ -163,6 +167,21 @@ impl Shard {
     #[inline]
     pub fn partitions(&self) -> &Partitions {
         &self.partitions
+    }
+
+    /// Whether [`Shard::has_released`] can be true.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_have_released(&self) -> bool {
+        self.is_passive && !self.partitions.ownership.is_empty()
+    }
+
+    /// Whether this follower has deleted a partition that moved away. A request for it must fail, or it would find its keys missing.
+    ///
+    /// A leader waits for the requests that it has admitted before it gives up a partition, but replay cannot.
+    #[doc(hidden)]
+    pub fn has_released(&self, partition: PartitionId) -> bool {
+        self.is_passive && matches!(self.partitions.ownership(partition), Some(Ownership { state: State::Moved(_), .. }))
     }
 
     /// Applies a step of a move. The caller logs it.

@@ -1,13 +1,13 @@
-//! Admission on a shard: whether its WAL, its namespaces and the server's memory can take a write.
+//! Admission on a shard: whether its WAL, its namespaces and the server's memory can take a write, and whether it still has a read's keys.
 
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::exec::memory_limit::may_be_large;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
-use shards::Slot;
 use shards::command::changes::other_db;
 use shards::command::properties::properties_of;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Spread};
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Spread, keys_of};
+use shards::{PartitionId, Slot};
 
 /// A command with one of these flags checks the memory limit.
 pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
@@ -69,6 +69,13 @@ impl Executor {
     /// Whether [`Executor::admit`] can refuse a write for another reason than the server's memory.
     pub(crate) fn may_refuse_writes(&self) -> bool {
         self.journal.refuses_all() || self.quotas.rule_writes()
+    }
+
+    /// Whether a follower has released the partition of one of a request's keys since the request was admitted.
+    #[inline(never)]
+    pub(crate) fn has_released_keys(&self, job: &Job<'_>) -> bool {
+        let mut keys = keys_of(COMMANDS_BY_NUMBER[usize::from(job.command)], job.args);
+        keys.any(|index| self.shard.has_released(PartitionId::of(Slot::of(job.args.get(index)))))
     }
 
     /// Counts a rejected command and its error reply.

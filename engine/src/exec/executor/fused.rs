@@ -9,6 +9,7 @@ use base::request::Job;
 use shards::Shard;
 use shards::command::fused::{self, Fused, Op, SharedBytes, Unfinished};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, strings};
+use shards::partitions::RELEASED;
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::Reply;
@@ -113,9 +114,14 @@ impl Executor {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
         let (is_logged, evicted_before) = (self.journal.is_on() || self.effects.is_on(), self.shard.counts().evicted);
         let (writes, has_consumers) = (MAY_WRITE && command.flags.has(Flags::WRITE), is_logged || self.notices.is_on());
+        let may_have_released = self.shard.may_have_released();
         let mut count = 0;
         loop {
             let from = out.len();
+            if may_have_released && self.has_released_keys(&job) {
+                self.streak.untimed = count;
+                return StreakEnd { from, ended_ns: self.reject(&job, RELEASED, out, started_ns, clock), value: None, is_deferred: false };
+            }
             // `GET` finds out by itself, which saves a lookup.
             if MAY_WRITE && self.shard.spills() {
                 if S::MAY_DEFER && self.awaits_disk(job.command, job.args, job.db) {

@@ -14,6 +14,7 @@ use crate::txn::split::framed;
 use base::request::{DbKey, TxnId};
 use netio::Kernel;
 use shards::Slot;
+use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 use std::sync::Arc;
 
@@ -53,6 +54,9 @@ impl<K: Kernel> Core<K> {
             ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction) => Some(transaction),
             _ => None,
         };
+        if transaction.is_some_and(|transaction| transaction.has_released_keys(&self.executor.shard)) {
+            return Some(LockOutcome::NoRoom(RELEASED));
+        }
         let (slots, id) = (self.placement, self.id);
         let requests = transaction.filter(|_| lock.adds).map_or(&[][..], |transaction| &transaction.requests);
         let demand = Demand::Part { requests, owner: Some((slots, id)), writes: lock.write, needs_memory: lock.room };

@@ -22,6 +22,7 @@ use netio::Kernel;
 use persistence::wal::buffer::WalBuffer;
 use scripts::Run;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::partitions::RELEASED;
 use shards::wal::Lsn;
 
 /// The error for a script aborted by shutdown.
@@ -133,6 +134,9 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         if self.transfer.is_busy() {
             return Ran::Through(Outcome::Refused(BUSY), Lsn(0));
+        }
+        if transaction.has_released_keys(&self.executor.shard) {
+            return Ran::Through(Outcome::Refused(RELEASED), Lsn(0));
         }
         if transaction.has_changed_watch(&self.executor, &self.watches, |_| true, now) {
             return Ran::Through(Outcome::Changed, Lsn(0));

@@ -14,8 +14,9 @@ use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
+use shards::partitions::RELEASED;
 use shards::wire::Reply;
-use shards::{Excerpt, Slot, number};
+use shards::{Excerpt, PartitionId, Slot, number};
 use std::collections::BTreeSet;
 use std::slice;
 
@@ -78,6 +79,12 @@ impl<K: Kernel> Runner<'_, K> {
             let transferred = shard_of(shards, first);
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
+        }
+        // A script's keys may be undeclared, and excerpts of released ones would look like missing keys.
+        let mut key_slots = named_keys(request.command, request.args()).map(Slot::of);
+        if key_slots.any(|slot| shard_of(shards, slots.core_of(slot)).shard().has_released(PartitionId::of(slot))) {
+            self.executor.count_rejection(request.command, RELEASED);
+            return out.extend_from_slice(RELEASED);
         }
         if !self.executor.granted {
             let writes = command.flags.has(Flags::WRITE) && self.executor.logs(request.db);
