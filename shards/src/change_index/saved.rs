@@ -2,6 +2,8 @@
 //!
 //! Saving replaces all of a partition's changes, so every saved entry precedes every change. It does not alter what a sink ends up
 //! with, so the command may still fail afterwards.
+//!
+//! An older leader would ignore saved entries. Below feature level 6, the command is therefore refused while there is anything to save.
 
 use super::codec::{put_numbers, take_numbers};
 use super::partition::{Partition, SAVED_ENTRY, SAVED_KEY, number_of, row_key};
@@ -9,6 +11,7 @@ use super::{Position, Sink, partitions, rules};
 use crate::command::Command;
 use crate::key::Db;
 use crate::shard::Shard;
+use crate::wal::FeatureLevel;
 use crate::wire::{Args, Proto, Reply};
 
 /// The most that one command may leave saved on a shard. It is logged as one atomic group.
@@ -18,6 +21,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 const TOO_FAR_BEHIND: &[u8] = b"-ERR a sink has yet to read more than 16 MiB of a shard's keys, which this command would lose; \
     let its connector catch up, or run SINK DROP\r\n";
+const NEEDS_UPGRADE: &[u8] = b"-UPGRADE a sink has yet to read keys that this command would lose, and saving them needs feature level 6; \
+    let its connector catch up, or upgrade every node and run `corewheel cluster finalize-upgrade`\r\n";
 
 /// The row that describes a saved entry.
 pub(super) struct Saved<'a> {
@@ -51,16 +56,17 @@ fn chunk_key(sequence: u64, index: u64) -> Vec<u8> {
 impl Shard {
     /// The error reply for a flush or swap before which [`Shard::save_backlogs`] would have to save too much.
     pub fn backlog_refusal(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) -> Option<&'static [u8]> {
+        let (bytes_max, error) = if self.can_save_backlogs() { (SAVED_BYTES_MAX, TOO_FAR_BEHIND) } else { (0, NEEDS_UPGRADE) };
         let mut saved_bytes = 0;
         let mut added_bytes = 0;
         for db in self.replaced_sources(command, args, selected) {
             for id in partitions() {
                 self.with_index(db, id, now, |partition| {
                     saved_bytes += partition.saved_after(0).map(|saved| saved.entry_bytes).sum::<usize>();
-                    added_bytes += partition.unread(SAVED_BYTES_MAX).iter().map(|unread| unread.bytes).sum::<usize>();
+                    added_bytes += partition.unread(bytes_max).iter().map(|unread| unread.bytes).sum::<usize>();
                 });
-                if added_bytes > 0 && saved_bytes + added_bytes > SAVED_BYTES_MAX {
-                    return Some(TOO_FAR_BEHIND);
+                if added_bytes > 0 && saved_bytes + added_bytes > bytes_max {
+                    return Some(error);
                 }
             }
         }
@@ -69,10 +75,17 @@ impl Shard {
 
     /// Call it before a flush or swap, once [`Shard::backlog_refusal`] has accepted that.
     pub fn save_backlogs(&mut self, command: &Command, args: Args<'_>, selected: Db, now: u64) {
+        if !self.can_save_backlogs() {
+            return;
+        }
         for db in self.replaced_sources(command, args, selected) {
             assert!(self.change_index.captured.is_empty(), "a flush cannot be rolled back, so no savepoint holds writes back");
             self.without_access(|shard| partitions().for_each(|id| shard.with_index(db, id, now, |partition| partition.save_backlog())));
         }
+    }
+
+    fn can_save_backlogs(&self) -> bool {
+        self.feature_level() >= FeatureLevel::V6
     }
 
     /// The namespaces with sinks whose keys a command replaces.
