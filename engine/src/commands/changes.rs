@@ -97,6 +97,7 @@ fn resume<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, confirm
         return Err(errors::SYNTAX.into());
     }
     authorize(ctx, request, b"", Access::ReadWrite)?;
+    ctx.shared().feature_level().require(FeatureLevel::V6, "REGION RESUME").map_err(|error| error.to_string())?;
     let now = ctx.now_ms();
     ctx.shared().catalog.change(|catalog| catalog.resume(request.db, now));
     ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));

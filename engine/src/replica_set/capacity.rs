@@ -14,11 +14,17 @@ const COMPARED_SETTINGS: [&str; 4] = ["databases", "durability", "history-max-pe
 
 impl ReplicaSet {
     /// Publishes this node's profile. `unspillable_bytes` is its charged memory, or `None` while data can move to disk.
-    pub(crate) fn report_profile(&self, settings: &Settings, unspillable_bytes: Option<u64>, has_expired_certificate: bool) {
+    pub(crate) fn report_profile(
+        &self,
+        settings: &Settings,
+        unspillable_bytes: Option<u64>,
+        has_expired_certificate: bool,
+        forked_ms: u64,
+    ) {
         let capacity = capacity(settings);
         let is_overfull = unspillable_bytes.is_some_and(|bytes| Capacity::exceeds(bytes, capacity.memory_bytes));
         let values = BTreeMap::from(COMPARED_SETTINGS.map(|name| (name.to_owned(), settings.value(name).expect("it is a setting"))));
-        self.raft().report_profile(Profile { capacity, is_overfull, has_expired_certificate, settings: values });
+        self.raft().report_profile(Profile { capacity, is_overfull, has_expired_certificate, forked_ms, settings: values });
     }
 }
 

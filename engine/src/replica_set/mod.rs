@@ -10,6 +10,7 @@ mod clock;
 mod context;
 mod digest;
 mod follower;
+mod fork;
 mod gate;
 mod health;
 mod member;
@@ -51,6 +52,7 @@ pub struct ReplicaSet {
     batches_ordered: AtomicU64,
     /// Disconnected once the leadership transfer before shutdown has ended.
     resignation: OnceLock<flume::Receiver<()>>,
+    fork_signal: fork::ForkSignal,
 }
 
 /// What one core publishes for the others.
@@ -82,6 +84,7 @@ impl ReplicaSet {
             definitions_version: AtomicU64::new(0),
             batches_ordered: AtomicU64::new(0),
             resignation: OnceLock::new(),
+            fork_signal: fork::ForkSignal::default(),
         }
     }
 

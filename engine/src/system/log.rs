@@ -59,9 +59,7 @@ impl Context<'_> {
             // Commands that change definitions are refused here.
             return true;
         }
-        if self.has_shard && !self.is_demoting {
-            self.shared.choose_first_level(self.state.shard.system_records(), self.state.settings.joins_cluster());
-        }
+        self.choose_first_level();
         let (current, now) = (self.shared.current(self.state.settings), self.now_ms);
         let mut state = self.shared.records.lock();
         let is_unchanged = state.seen.as_ref().is_none_or(|seen| seen.is_same(&current));
@@ -101,6 +99,13 @@ impl Context<'_> {
         }
         (state.seen, state.is_logged) = (Some(current), true);
         !state.is_after_gap
+    }
+
+    /// On the first leader of a replica set, puts its feature level in force. Other workers than the owner do nothing.
+    pub(crate) fn choose_first_level(&self) {
+        if is_owner(self.id, self.state.settings) && self.has_shard && !self.is_demoting {
+            self.shared.choose_first_level(self.state.shard.system_records(), self.state.settings.joins_cluster());
+        }
     }
 
     /// On a leader, logs a higher feature level. The caller puts it in force once it is committed. Returns whether it was logged.

@@ -41,6 +41,8 @@ pub struct Profile {
     pub is_overfull: bool,
     /// One of its TLS certificates has expired.
     pub has_expired_certificate: bool,
+    /// When its data was restored, recovered or copied, in Unix milliseconds, or 0. Followers take the leader's.
+    pub forked_ms: u64,
     /// The other settings that should be equal, by name.
     pub settings: BTreeMap<String, String>,
 }
@@ -103,7 +105,13 @@ mod tests {
     use super::*;
 
     fn profile(memory_bytes: u64, disk_bytes: u64, is_overfull: bool) -> Profile {
-        Profile { capacity: Capacity { memory_bytes, disk_bytes }, is_overfull, has_expired_certificate: false, settings: BTreeMap::new() }
+        Profile {
+            capacity: Capacity { memory_bytes, disk_bytes },
+            is_overfull,
+            has_expired_certificate: false,
+            forked_ms: 0,
+            settings: BTreeMap::new(),
+        }
     }
 
     #[test]

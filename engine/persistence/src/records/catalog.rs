@@ -155,7 +155,7 @@ impl Catalog {
         self.aliases.retain(|(other, _), _| *other != db);
     }
 
-    /// The system records, without their version byte.
+    /// The system records, without their version byte and without [`Fork::records`].
     pub fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let record = |prefix: &[u8], (db, name): &(Db, Vec<u8>), value: &[u8]| {
             ([prefix, format!("{}/", db.0).as_bytes(), name].concat(), value.into())
@@ -168,7 +168,6 @@ impl Catalog {
         indexes
             .chain(stores)
             .chain(changes)
-            .chain(self.fork.records())
             .chain(lexicons)
             .chain(self.aliases.iter().map(move |(key, target)| record(ALIAS_PREFIX, key, target)))
     }

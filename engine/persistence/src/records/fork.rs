@@ -1,11 +1,12 @@
 //! The system records that suspend links and sinks after a [fork](crate::timeline).
 //!
-//! Every release ignores the records under `setting/` that it does not know, so these need no feature level.
+//! An older leader would delete them, so they need feature level 6. Below it, only the members' timeline files hold a fork.
 
 use super::SystemRecordError;
 use shards::Db;
 use shards::number::parse_u64;
 use shards::system::Records;
+use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 
 pub(crate) const RECORD: &[u8] = b"setting/forked-at";
@@ -15,7 +16,7 @@ const RESUMED_PREFIX: &[u8] = b"setting/resumed-at/";
 #[derive(Clone, Default, PartialEq)]
 pub struct Fork {
     recorded_ms: u64,
-    /// From this node's timeline file. It is recorded when the node leads.
+    /// From this node's timeline file. It is recorded when the node leads at feature level 6.
     pub(super) local_ms: u64,
     resumed_ms: BTreeMap<Db, u64>,
 }
@@ -24,6 +25,11 @@ impl Fork {
     /// Zero if the data has never forked.
     pub fn time_ms(&self) -> u64 {
         self.recorded_ms.max(self.local_ms)
+    }
+
+    /// The time in this node's timeline file.
+    pub fn local_ms(&self) -> u64 {
+        self.local_ms
     }
 
     /// Whether the link or sink with this ID, which is its creation time, belongs to the original.
@@ -35,10 +41,11 @@ impl Fork {
         self.resumed_ms.insert(db, now_ms.max(self.time_ms()));
     }
 
-    /// The system records, without their version byte.
-    pub(super) fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    /// The system records, without their version byte. Below level 6, these are only those that standalone data has brought along.
+    pub fn records(&self, level: FeatureLevel) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let resumed = self.resumed_ms.iter().map(|(db, time_ms)| ([RESUMED_PREFIX, db.0.to_string().as_bytes()].concat(), *time_ms));
-        let forked = (self.time_ms() > 0).then(|| (RECORD.to_vec(), self.time_ms()));
+        let forked_ms = if level >= FeatureLevel::V6 { self.time_ms() } else { self.recorded_ms };
+        let forked = (forked_ms > 0).then(|| (RECORD.to_vec(), forked_ms));
         resumed.chain(forked).map(|(name, time_ms)| (name, time_ms.to_string().into_bytes()))
     }
 

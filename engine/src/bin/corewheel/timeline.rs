@@ -7,41 +7,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+/// The polling interval while the server loads its data.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts a thread, which ends once the file can no longer change.
+/// Starts a thread. On a standalone server, it ends once the file exists. On a member, it then sleeps until the fork time changes.
 pub(crate) fn watch(shared: Arc<SharedState>, dir: PathBuf) -> io::Result<()> {
-    let run = move || update(&shared, &dir).unwrap_or_else(|error| tracing::warn!("cannot update {error}"));
-    thread::Builder::new().name("timeline".into()).spawn(run).map(drop)
+    thread::Builder::new().name("timeline".into()).spawn(move || run(&shared, &dir)).map(drop)
 }
 
-fn update(shared: &SharedState, dir: &Path) -> io::Result<()> {
+fn run(shared: &SharedState, dir: &Path) {
     // Recovery creates and locks the directory.
-    if !wait_until(shared, || shared.loading.is_over()) {
-        return Ok(());
-    }
-    if !dir.join(FILE_NAME).exists() {
-        return Timeline::default().save(dir);
-    }
-    let mut timeline = Timeline::open(dir)?;
-    let Some(raft) = shared.replica_set.handle().filter(|_| timeline.forked_ms > 0) else { return Ok(()) };
-    let is_following = || {
-        let status = raft.status();
-        status.leader.is_some_and(|leader| leader != status.id)
-    };
-    if wait_until(shared, is_following) {
-        // Either only this member has moved, or the leader is a copy too and records its own fork.
-        timeline.forked_ms = 0;
-        shared.adopt_timeline(timeline);
-        timeline.save(dir)?;
-    }
-    Ok(())
-}
-
-/// Returns false if the server stops first.
-fn wait_until(shared: &SharedState, is_met: impl Fn() -> bool) -> bool {
-    while !is_met() && !shared.is_stopping() {
+    while !shared.loading.is_over() && !shared.is_stopping() {
         thread::sleep(POLL_INTERVAL);
     }
-    !shared.is_stopping()
+    if !shared.is_stopping() && !dir.join(FILE_NAME).exists() {
+        warn_of_failure(Timeline::default().save(dir));
+    }
+    while shared.replica_set.is_member() {
+        let forked_ms = shared.wait_for_inherited_fork();
+        // A forced recovery writes the file once the server has stopped.
+        if shared.is_stopping() {
+            return;
+        }
+        warn_of_failure(save_fork_time(dir, forked_ms));
+    }
+}
+
+fn save_fork_time(dir: &Path, forked_ms: u64) -> io::Result<()> {
+    let mut timeline = Timeline::open(dir)?;
+    timeline.forked_ms = forked_ms;
+    timeline.save(dir)
+}
+
+fn warn_of_failure(result: io::Result<()>) {
+    if let Err(error) = result {
+        tracing::warn!("cannot update {error}");
+    }
 }

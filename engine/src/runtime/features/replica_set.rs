@@ -152,6 +152,8 @@ impl<K: Kernel> Core<K> {
                     // The user takes effect before it commits, since this node's configuration vouches for it.
                     self.publish_changes(Changed { system_records: true, ..Changed::default() });
                 }
+                // Before any core leads, because what its stores log first depends on the level.
+                self.with_system(|system| system.choose_first_level());
             }
             Step::Lead => {
                 member!(self).lead();
@@ -301,7 +303,9 @@ impl<K: Kernel> Core<K> {
         let unspillable_bytes = (!shared.spill.has_relief()).then(|| shared.memory_accounts.charged_bytes() as u64);
         let now_s = (self.now.wall.0 / 1000) as i64;
         let has_expired_certificate = shared.certificates.get().iter().any(|(_, expiry_s)| *expiry_s <= now_s);
-        shared.replica_set.report_profile(&self.executor.settings, unspillable_bytes, has_expired_certificate);
+        shared.replica_set.inherit_fork(&shared.catalog);
+        let forked_ms = shared.catalog.get().fork().local_ms();
+        shared.replica_set.report_profile(&self.executor.settings, unspillable_bytes, has_expired_certificate, forked_ms);
     }
 
     /// Whether a request must wait for the gate to change. If only its reply must wait, this arranges that.

@@ -91,6 +91,12 @@ impl SharedState {
         self.counter_floor.fetch_max(timeline.counter_floor, SeqCst);
     }
 
+    /// On a member, blocks until it has taken another fork time from its leader, and returns that.
+    #[doc(hidden)]
+    pub fn wait_for_inherited_fork(&self) -> u64 {
+        self.replica_set.wait_for_inherited_fork(&self.catalog)
+    }
+
     /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
     pub fn set_arguments(&self, arguments: ServerArgs) {
         self.system.set_arguments(arguments);
