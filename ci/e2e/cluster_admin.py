@@ -142,6 +142,8 @@ def refused_peers() -> None:
 def forced_recovery() -> None:
     with ReplicaSet(COREWHEEL, password="secret") as cluster:
         cluster.call("SET", "k", "v")
+        for value in ("first", "second"):
+            cluster.call("KV.PUT", "k", value)
         cluster.verify()
         survivor, stale = cluster.followers()
         recover = f"cluster force-recover -a secret -p {survivor.port}"
@@ -152,11 +154,14 @@ def forced_recovery() -> None:
         survivor.start()
         wait_for("the loss of the majority", lambda: survivor.http("POST", "/v1/cluster/force-recover", {})[0] == 200)
         assert "are lost" in (preview := run(recover, 1)) and f"--confirm {before['id']}" in preview
+        assert "continue above" in preview and "job IDs repeat" in run(f"{recover} --keep-counters", 1)
+        assert "job IDs repeat" in str(survivor.http("POST", "/v1/cluster/force-recover", {"keep_counters": True}))
         assert "not this node's ID" in run(f"{recover} --confirm yes", 1)
         run(f"{recover} --confirm {before['id']}")
         assert cluster.call("GET", "k") == b"v" and cluster.call("SET", "k", "new") == b"OK"
         assert survivor.status()["cluster_id"] != before["cluster_id"]
         assert cluster.call("KV.PUT", "k", "v")[0] > 10**15, "a lost write may have had any lower revision"
+        assert [entry[1] for entry in cluster.call("KV.HISTORY", "k")[2]] == [b"first", b"second", b"v"]
 
         stale.start()
         wait_for("a refusal that names the cluster ID", lambda: "cluster ID" in (member(stale, survivor).get("error") or ""))

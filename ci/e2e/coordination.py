@@ -156,7 +156,9 @@ def repair_skips_a_damaged_revision(root: Path) -> None:
     tool("repair", "--skip", root)
     with server("--dir", root) as target, connect(target) as client:
         assert call(client, "KV.RANGE a TO z")[3] == [[b"a", b"1", 2, 2, 1, 0], [b"c", b"3", 4, 4, 1, 0]]
-        assert client.call("KV.WATCH", "", "PREFIX", "FROM", 3).startswith("COMPACTED")
+        assert call(client, "KV.GET a REV 2")[1] == b"1"
+        # A watcher that is past the skipped revision has a key that no longer exists.
+        assert client.call("KV.WATCH", "", "PREFIX", "FROM", 5).startswith("COMPACTED")
 
 
 def hot_restart(root: Path) -> None:

@@ -142,7 +142,7 @@ class EtcdScale(unittest.TestCase):
                     before, issued = issued, issue(client)
                     self.assertTrue(all(old < new for old, new in zip(before, issued, strict=True)), (before, issued))
                     self.assertEqual(client.call("KV.GET", "kept")[1:4], [b"value", written, written])
-                    with contextlib.closing(etcd.watch(key=b"kept", start_revision=written + 1)) as watch:
+                    with contextlib.closing(etcd.watch(key=b"kept", start_revision=written + 2)) as watch:
                         self.assertIn("compact_revision", watch.next())
 
 

@@ -14,11 +14,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
-from judge.replica_set import TIMEOUT_S, ReplicaSet, wait_for
+from judge.replica_set import TIMEOUT_S, Node, Refused, ReplicaSet, wait_for
 from judge.server import Server
 
 BINARY = os.environ["COREWHEEL"]
 TIMELINE = "corewheel.timeline"
+FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
 def tool(*arguments: object, status: int = 0) -> str:
@@ -53,6 +54,14 @@ def send(source: ReplicaSet, target: ReplicaSet, price: bytes) -> None:
 
 def replace_with_copy(directory: Path) -> None:
     shutil.copytree(directory.rename(directory.with_suffix(".old")), directory)
+
+
+def has_logged(node: Node, text: bytes) -> bool:
+    return any(text in path.read_bytes() for path in node.dir.glob("raft/*.log"))
+
+
+def lead(group: ReplicaSet, node: Node) -> None:
+    wait_for("the transfer", lambda: group.leader() is node or not group.call("REPLICASET", "TRANSFER-LEADER", node.peer_address))
 
 
 class Forks(unittest.TestCase):
@@ -123,8 +132,45 @@ class Forks(unittest.TestCase):
         replace_with_copy(node.dir)
         node.start()
         wait_for("the fork to end", lambda: "is a copy" in node.log() and '"forked_ms":0' in (node.dir / TIMELINE).read_text())
-        wait_for("the transfer", lambda: group.leader() is node or not group.call("REPLICASET", "TRANSFER-LEADER", node.peer_address))
+        lead(group, node)
         self.assertIsInstance(node.call("SINK", "READ", "sink", ""), list)
+
+    def test_nothing_is_lost_below_level_6(self) -> None:
+        subprocess.run(["tar", "-C", self.root, "-xf", FIXTURES / "released/9c5a79c/services.tar.xz"], check=True)
+        group = ReplicaSet(BINARY, 1, flags=["--log-compression", "none"])
+        [first] = group.nodes
+        (self.root / "member").rename(first.dir)
+        self.enterContext(group)
+        history = group.call("SM.HISTORY", "snapshot1")
+        group.call("SINK", "CREATE", "sink", "unread")
+        cursor = group.call("SINK", "READ", "sink", "")[0]
+        group.call("SET", "unread", "value")
+        self.assertRaisesRegex(Refused, "UPGRADE a sink has yet to read", group.call, "FLUSHDB")
+        for _ in range(2):
+            cursor = group.call("SINK", "READ", "sink", cursor)[0]
+        group.call("FLUSHDB")
+
+        second = group.add()
+        group.wait_healthy()
+        second.wipe()
+        recover = ("cluster", "force-recover", "-p", first.port)
+        wait_for("the loss of the majority", lambda: first.call("REPLICASET", "FORCE-RECOVER"))
+        self.assertIn("that discards the history", tool(*recover, "--raise-counters", status=1))
+        self.assertIn("job IDs repeat", tool(*recover, "--confirm", first.status()["id"]))
+        wait_for("the new replica set", lambda: len(first.status()["members"]) == 1)
+        self.assertEqual(group.call("SM.HISTORY", "snapshot1"), history)
+        self.assertRaisesRegex(Refused, "UPGRADE", group.call, "REGION", "RESUME", "NOTHING-LOST")
+
+        second.start()
+        group.wait_healthy()
+        wait_for("the fork to spread", lambda: '"forked_ms":0' not in (second.dir / TIMELINE).read_text())
+        lead(group, second)
+        self.assertRaisesRegex(Refused, "SUSPENDED", second.call, "SINK", "READ", "sink", cursor)
+        self.assertFalse(has_logged(first, b"setting/forked-at"))
+        wait_for("level 6", lambda: second.call("REPLICASET", "FINALIZE-UPGRADE"))
+        wait_for("the record", lambda: has_logged(first, b"setting/forked-at"))
+        second.call("REGION", "RESUME", "NOTHING-LOST")
+        second.call("SINK", "READ", "sink", cursor)
 
     def test_forks_archive_apart_from_the_original(self) -> None:
         def archive(name: str) -> None:
@@ -146,9 +192,10 @@ class Forks(unittest.TestCase):
         with serve(self.root / "again") as client:
             self.assertEqual(client.call("GET", "writer"), b"original")
 
-    def test_a_restore_and_a_repair_reissue_no_revision(self) -> None:
+    def test_a_restore_and_a_repair_reissue_no_revision_and_keep_the_history(self) -> None:
         data = self.root / "data"
         with serve(data, "--durability", "batch") as client:
+            client.call("KV.PUT", "key", "older")
             client.call("KV.PUT", "key", "kept")
             tool("backup", "create", "--dir", data, "--to", self.store)
             lost = [client.call("KV.PUT", "key", value)[0] for value in ("damage-here", "later", "last")]
@@ -161,13 +208,19 @@ class Forks(unittest.TestCase):
                 self.assertIn("job IDs repeat" if flags else "continue above", tool(*command, *flags))
             for directory in (restored, repaired):
                 with serve(directory) as client:
-                    watched = client.call("KV.WATCH", "key", "FROM", lost[0])
+                    watched = client.call("KV.WATCH", "key", "FROM", lost[0] + 1)
                     revision = client.call("KV.PUT", "key", "new")[0]
                     self.assertEqual(("COMPACTED" in str(watched), revision > max(lost)), (not flags, not flags), directory)
+                    self.assertEqual([entry[1] for entry in client.call("KV.HISTORY", "key")[2]], [b"older", b"kept", b"new"])
+
+        group = ReplicaSet(BINARY, 1)
+        tool("restore", "--from", self.store, "--dir", group.nodes[0].dir)
+        self.assertGreater(self.enterContext(group).call("KV.PUT", "key", "new")[0], max(lost))
+        self.assertEqual([entry[1] for entry in group.call("KV.HISTORY", "key")[2]], [b"older", b"kept", b"new"])
 
     def test_the_stored_formats_open(self) -> None:
         """The fixture was restored and resumed, and then flushed with one unread write. Unpacking copies it."""
-        subprocess.run(["tar", "-C", self.root, "-xf", Path(__file__).parents[1] / "fixtures/formats/v6-forks.tar.xz"], check=True)
+        subprocess.run(["tar", "-C", self.root, "-xf", FIXTURES / "formats/v6-forks.tar.xz"], check=True)
         stored = json.loads((self.root / "data" / TIMELINE).read_text().splitlines()[0])["timeline"]
         backup = tool("backup", "create", "--dir", self.root / "data", "--to", self.store, "--json")
         self.assertIn(bytes(stored["backup_id"]).hex(), backup)
@@ -176,6 +229,14 @@ class Forks(unittest.TestCase):
             self.assertIn("SUSPENDED", client.call("SINK", "READ", "sink", ""))
             client.call("REGION", "RESUME", "NOTHING-LOST")
             self.assertEqual(client.call("SINK", "READ", "sink", "")[-1], [[b"unread", b"string", 0, 0, b"value"]])
+
+    def test_the_stored_gaps_open(self) -> None:
+        subprocess.run(["tar", "-C", self.root, "-xf", FIXTURES / "formats/v6-gaps.tar.xz"], check=True)
+        with serve(self.root / "data") as client:
+            entries = client.call("KV.HISTORY", "key")[2]
+            self.assertEqual([entry[1] for entry in entries], [b"0", b"1", b"2"])
+            for entry in entries[:2]:
+                self.assertIn("COMPACTED", client.call("KV.WATCH", "key", "FROM", entry[3] + 2))
 
 
 if __name__ == "__main__":

@@ -83,6 +83,12 @@ enum Action {
         /// The node's ID. Without it, nothing changes and the command lists what may be lost
         #[arg(long, value_name = "ID")]
         confirm: Option<String>,
+        /// Continue revisions, fencing tokens and job IDs above any issued before. This is the default from feature level 6
+        #[arg(long)]
+        raise_counters: bool,
+        /// Continue them from this node's. Fencing tokens repeat, and watchers can miss changes
+        #[arg(long, conflicts_with = "raise_counters")]
+        keep_counters: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -128,7 +134,10 @@ pub fn run(options: ClusterOptions) -> ExitCode {
         Action::Cancel(common) => common.run("CANCEL", None, sharding::cancelled),
         Action::Backup(common) => common.run("BACKUP", None, sharding::backup),
         Action::FinalizeUpgrade(options) => options.run(),
-        Action::ForceRecover { confirm, common } => common.run("FORCE-RECOVER", confirm, recovery),
+        Action::ForceRecover { confirm, raise_counters, keep_counters, common } => {
+            let counters = raise_counters.then_some("RAISE-COUNTERS").or(keep_counters.then_some("KEEP-COUNTERS"));
+            common.run("FORCE-RECOVER", confirm.into_iter().chain(counters.map(str::to_owned)), recovery)
+        }
     })
 }
 

@@ -10,7 +10,7 @@ pub(crate) fn counters(keeps_counters: bool) -> Counters {
 /// Lines for the user.
 pub(crate) fn consequences(counters: Counters) -> String {
     let numbers = match counters {
-        Counters::Raise => "revisions, fencing tokens and job IDs continue above any issued before; older history counts as compacted",
+        Counters::Raise => "revisions, fencing tokens and job IDs continue above any issued before",
         Counters::Keep => "warning: with --keep-counters, fencing tokens and job IDs repeat, and watchers can miss changes",
     };
     format!("{numbers}\nany links to other regions and sinks start suspended; see `corewheel region status`\n")

@@ -16,13 +16,13 @@ use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use persistence::records::cluster_map::View;
+use persistence::timeline::Counters;
 use replication::{Diagnosis, GroupId, Member, Problem, Role, Status};
 use shards::PartitionId;
 use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// What reports and the forwarding threads read from the rest of the server.
 pub(crate) trait Node {
@@ -48,7 +48,8 @@ pub(crate) trait Node {
 #[derive(Default)]
 pub struct ClusterState {
     cores: Mutex<BTreeMap<CoreId, PerCore>>,
-    recovery_requested: AtomicBool,
+    /// Set once a forced recovery is confirmed.
+    recovery: OnceLock<Counters>,
 }
 
 #[derive(Default)]
@@ -66,11 +67,18 @@ struct PerCore {
 impl ClusterState {
     /// Whether the server stopped in order to restart as the only member.
     pub fn is_recovery_requested(&self) -> bool {
-        self.recovery_requested.load(Ordering::Acquire)
+        self.recovery.get().is_some()
     }
 
-    pub(crate) fn request_recovery(&self) {
-        self.recovery_requested.store(true, Ordering::Release);
+    /// What the requested recovery does with the counters.
+    #[doc(hidden)]
+    pub fn recovery_counters(&self) -> Option<Counters> {
+        self.recovery.get().copied()
+    }
+
+    /// Returns the choice in force, which is that of the first request.
+    pub(crate) fn request_recovery(&self, counters: Counters) -> Counters {
+        *self.recovery.get_or_init(|| counters)
     }
 
     /// Queues a reply from any thread. The core sends it by its next periodic tick.

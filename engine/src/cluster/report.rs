@@ -3,6 +3,7 @@
 use super::{ClusterView, Node, differences};
 use config::replica_set::topology;
 use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
+use persistence::timeline::Counters;
 use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
@@ -60,7 +61,7 @@ pub(crate) fn digests(status: &Status, index: u64, members: &[(MemberId, Option<
 }
 
 /// The reply to `REPLICASET FORCE-RECOVER`: what this node has, and what may be lost.
-pub(crate) fn recovery(status: &Status, started: bool) -> Value {
+pub(crate) fn recovery(status: &Status, counters: Counters, level: FeatureLevel, started: bool) -> Value {
     let Status { id, last_index, commit_index, .. } = status;
     let others = || status.members.iter().filter(|member| member.id != *id);
     let mut warnings = vec![format!("Writes after log index {last_index} are lost, even if other nodes acknowledged them.")];
@@ -70,12 +71,31 @@ pub(crate) fn recovery(status: &Status, started: bool) -> Value {
     for Member { info, synced_index, .. } in others().filter(|member| member.synced_index > *last_index) {
         warnings.push(format!("{} has reached log index {synced_index}; recovering that node would lose less.", info.peer_address));
     }
-    warnings.push("Revisions, fencing tokens and job IDs are raised, which discards history; back up this node first to keep it.".into());
-    warnings.push("Links to other regions and sinks are suspended.".into());
+    warnings.extend(fork_warnings(counters, level).into_iter().map(str::to_owned));
     warnings.push("If a majority still runs behind a partition, two replica sets will accept writes. Stop the other nodes first.".into());
     warnings.push("The other members are removed. They can only rejoin with empty data directories.".into());
     let removed: Vec<_> = others().map(|member| &member.info.peer_address).collect();
     json!({ "id": id, "started": started, "last_index": last_index, "commit_index": commit_index, "removed": removed, "warnings": warnings })
+}
+
+/// What a forced recovery does to counters, history, links and sinks.
+fn fork_warnings(counters: Counters, level: FeatureLevel) -> Vec<&'static str> {
+    let mut warnings = vec![match counters {
+        Counters::Raise => "Revisions, fencing tokens and job IDs continue above any issued before.",
+        Counters::Keep => "Fencing tokens and job IDs repeat, and watchers can miss changes.",
+    }];
+    if level >= FeatureLevel::V6 {
+        warnings.push("Links to other regions and sinks are suspended.");
+        return warnings;
+    }
+    warnings.push(match counters {
+        Counters::Raise => "Below feature level 6, that discards the history of versioned keys and state machines.",
+        Counters::Keep => {
+            "--raise-counters prevents that, but below feature level 6 it discards the history of versioned keys and state machines."
+        }
+    });
+    warnings.push("Links to other regions and sinks are suspended. A leader of an older release ignores that, so add only upgraded nodes.");
+    warnings
 }
 
 /// A member's part of `INFO replication`. Offsets are log indexes.

@@ -7,9 +7,11 @@ use base::request::Request;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
 use netio::Kernel;
+use persistence::timeline::Counters;
 use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;
 use shards::command::errors;
+use shards::wal::FeatureLevel;
 use shards::wire::{Proto, Reply};
 
 /// The limit on a member's ID or address.
@@ -37,7 +39,8 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
         return super::groups::pin(ctx, request, &mut reply);
     }
     let is_forced = args.get(1).eq_ignore_ascii_case(b"transfer-leader") && args.get(args.len() - 1).eq_ignore_ascii_case(b"force");
-    let count = args.len() - usize::from(is_forced);
+    let counters = counters_option(args.get(args.len() - 1)).filter(|_| args.get(1).eq_ignore_ascii_case(b"force-recover"));
+    let count = args.len() - usize::from(is_forced || counters.is_some());
     let member = (count > 2).then(|| args.get(2));
     if member.is_some_and(|member| member.len() > MEMBER_BYTES_MAX || !member.iter().all(u8::is_ascii_graphic)) {
         return reply.error("ERR expected a member's ID or address");
@@ -46,7 +49,7 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
         _ if count > 3 => return reply.error(errors::SYNTAX),
         (b"status", _) => return reply.bulk(report::status(ctx.shared(), &status).to_string().as_bytes()),
         (b"history", _) => return reply.bulk(json!(status.history).to_string().as_bytes()),
-        (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, &mut reply),
+        (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, counters, &mut reply),
         (b"promote", Some(member)) => ShardRequest::Admin(AdminRequest::Promote(member)),
         (b"remove", Some(member)) => ShardRequest::Admin(AdminRequest::Remove(member)),
         (b"reset-clock", _) => ShardRequest::Intervention(Intervention::ResetClock),
@@ -97,13 +100,30 @@ fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: ShardRequest, on_
     }
 }
 
+fn counters_option(word: &[u8]) -> Option<Counters> {
+    match word.to_ascii_lowercase().as_slice() {
+        b"keep-counters" => Some(Counters::Keep),
+        b"raise-counters" => Some(Counters::Raise),
+        _ => None,
+    }
+}
+
 /// The confirmation is the node's ID, so that a load balancer cannot send it to another node than the preview.
-fn force_recover<K: Kernel>(ctx: &mut CommandContext<'_, K>, status: &Status, confirmation: Option<String>, reply: &mut Reply<'_>) {
+fn force_recover<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    status: &Status,
+    confirmation: Option<String>,
+    counters: Option<Counters>,
+    reply: &mut Reply<'_>,
+) {
     let (alive, voters) = topology::voters(status);
     if confirmation.as_ref().is_some_and(|id| *id != status.id.to_string()) {
         return reply.error(&format!("ERR the confirmation is not this node's ID, {}", status.id));
     }
     if status.role == Role::Joining && ctx.settings().joins_cluster() {
+        if counters.is_some() {
+            return reply.error("ERR this node would replace a lost group; `corewheel restore` decides what happens to its counters");
+        }
         return super::groups::replace_group(ctx, status.id, confirmation.is_some());
     }
     if status.role == Role::Joining {
@@ -114,11 +134,14 @@ fn force_recover<K: Kernel>(ctx: &mut CommandContext<'_, K>, status: &Status, co
     if status.leader.is_some() || can_elect {
         return reply.error("ERR a majority is still reachable; remove failed members instead");
     }
+    let level = ctx.shared().feature_level();
+    // Below level 6, raising the counters discards history, so that needs the option.
+    let mut counters = counters.unwrap_or(if level >= FeatureLevel::V6 { Counters::Raise } else { Counters::Keep });
     if confirmation.is_some() {
-        ctx.shared().cluster.request_recovery();
+        counters = ctx.shared().cluster.request_recovery(counters);
         ctx.shared().stop();
     }
-    reply.bulk(report::recovery(status, confirmation.is_some()).to_string().as_bytes());
+    reply.bulk(report::recovery(status, counters, level, confirmation.is_some()).to_string().as_bytes());
 }
 
 /// `ROLE`. Offsets are log indexes.

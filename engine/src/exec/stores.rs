@@ -49,7 +49,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn may_write_stores(&self) -> bool {
         let journal = &self.executor.journal;
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
-        self.member.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+        // A joining group learns its feature level with the map.
+        let may_write = self.member.is_leading() && !self.groups.awaits_map();
+        may_write && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
     }
 }
 

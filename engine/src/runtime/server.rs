@@ -153,7 +153,8 @@ impl Server {
         let placement = SlotMap::new(settings.cpus.len() as u16);
         let now = base::clock::boot::now();
         let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, base::clock::boot::entropy));
-        if let Some(dir) = &settings.dir {
+        // The offline run has a lower feature level, at which raising the counters discards history. The member does that later.
+        if let Some(dir) = settings.dir.as_ref().filter(|_| !matches!(mode, Mode::Offline)) {
             shared.adopt_timeline(Timeline::open(dir).map_err(|error| refused(error.to_string()))?);
         }
         if settings.stands_aside {

@@ -40,6 +40,8 @@ pub(super) struct Transfer {
 pub(super) struct Recovery {
     /// This node's ID. Without it, nothing changes and the response lists what may be lost.
     confirm: Option<String>,
+    /// Whether revisions, fencing tokens and job IDs continue from this node's, and so repeat. Default: only below feature level 6.
+    keep_counters: Option<bool>,
 }
 
 /// A plan to move partitions.
@@ -149,7 +151,8 @@ pub(super) async fn verify(session: Session) -> Reply<Value> {
     responses((status = 200, description = "This node's `id`, the `warnings`, and whether recovery has `started`.", body = Object))
 )]
 pub(super) async fn recover(session: Session, JsonBody(body): JsonBody<Recovery>) -> Reply<Value> {
-    report(&session, "FORCE-RECOVER", body.confirm).await
+    let counters = body.keep_counters.map(|keeps| if keeps { "KEEP-COUNTERS" } else { "RAISE-COUNTERS" }.to_owned());
+    report(&session, "FORCE-RECOVER", body.confirm.into_iter().chain(counters)).await
 }
 
 /// Get the groups and the partition map of a sharded cluster.

@@ -182,9 +182,55 @@ fn a_counter_floor_raises_existing_and_new_stores() {
         host.stores().counter_floor().store(500, std::sync::atomic::Ordering::SeqCst);
         host.run("KV.DEL none");
         let watcher = host.start("KV.WATCH m/1 BLOCK 0");
-        check(&mut host, "LEASE.GRANT 100 ID 1 => [500 1 100]\nLOCK.ACQUIRE m 1 => [501 m/1 501]\nKV.WATCH a FROM 3 => COMPACTED 500");
+        check(&mut host, "LEASE.GRANT 100 ID 1 => [500 1 100]\nLOCK.ACQUIRE m 1 => [501 m/1 501]\nKV.WATCH a FROM 4 => COMPACTED 500");
         assert_eq!(host.reply(watcher).unwrap(), r#"[501 502 [[put [m/1 "" 501 501 1 1] nil]]]"#);
     }
+}
+
+fn raise(host: &mut Harness, floor: u64) {
+    host.stores().counter_floor().store(floor, std::sync::atomic::Ordering::SeqCst);
+    host.run("KV.DEL none");
+}
+
+#[test]
+fn a_raised_store_keeps_its_history_and_refuses_the_lost_revisions() {
+    let mut host = host("KV.RETENTION REVISIONS 4 => OK\nKV.PUT a 1 => [2 nil]\nKV.PUT a 2 => [3 nil]");
+    let [current, ahead] = [4, 5].map(|from| host.start(&format!("KV.WATCH a FROM {from} BLOCK 0")));
+    raise(&mut host, 500);
+    assert!(host.reply(ahead).unwrap().starts_with("COMPACTED 500"));
+    host.run("KV.PUT a 3");
+    assert_eq!(host.reply(current).unwrap(), "[501 502 [[put [a 3 2 501 3 0] nil]]]");
+    raise(&mut host, 900);
+    host.restart();
+    check(
+        &mut host,
+        "
+        KV.HISTORY a => [900 0 [[a 1 2 2 1 0] [a 2 2 3 2 0] [a 3 2 501 3 0]]]
+        KV.WATCH a FROM 3 => [900 901 [[put [a 2 2 3 2 0] nil] [put [a 3 2 501 3 0] nil]]]
+        KV.GET a REV 4 => COMPACTED 500
+        KV.WATCH a FROM 503 => COMPACTED 900
+        ",
+    );
+    let compacted = |host: &Harness| host.stores().iter().next().unwrap().1.compacted();
+    for expected in [1, 2, 500, 900] {
+        host.run("KV.PUT b 1");
+        assert_eq!(compacted(&host), expected, "the gaps do not count as retained revisions");
+    }
+}
+
+#[test]
+fn compacting_to_a_lost_revision_compacts_to_the_floor() {
+    let mut host = host("KV.PUT a 1 => [2 nil]");
+    raise(&mut host, 500);
+    check(&mut host, "KV.COMPACT 3 => 500\nKV.GET a REV 2 => COMPACTED 500 is the oldest");
+}
+
+#[test]
+fn a_store_below_level_6_is_raised_by_compaction() {
+    let mut host = host("KV.PUT a 1 => [2 nil]");
+    host.stores().level().set(store::FeatureLevel::V5);
+    raise(&mut host, 500);
+    check(&mut host, "KV.GET a REV 2 => COMPACTED 500 is the oldest");
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub(crate) fn watch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
         None => watch.from,
     };
     ctx.changes(from).map(drop)?;
+    ctx.check_resume(from)?;
     let held_at = View::of(ctx)?.pending_in(&watch.range).filter(|revision| *revision >= from);
     let (end, mut events) = (held_at.unwrap_or(ctx.next_revision()), Events::default());
     if let Some(after) = &watch.after {

@@ -20,6 +20,7 @@ pub(crate) fn claimed(ctx: &Context<'_>) -> Option<u8> {
 pub(crate) fn is_possible(ctx: &Context<'_>) -> bool {
     ctx.name().is_empty()
         && ctx.revision() <= ctx.counter_floor().max(1)
+        && ctx.stats().changes == 0
         && ctx.retention() == RETENTION
         && ctx.count(&KeyRange::ALL) + ctx.rows(&KeyRange::ALL).len() == 0
 }

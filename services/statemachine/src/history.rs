@@ -48,9 +48,14 @@ fn collect<'a>(
     Ok((page, None))
 }
 
+/// Checks the offset at which a reader continues. Zero stands for the oldest retained one.
+fn resumed_or_oldest(store: &Store, from: Revision) -> Result<Revision> {
+    if from == 0 { Ok(store.compacted()) } else { store.check_resume(from).map(|()| from) }
+}
+
 pub(crate) fn log(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
     let request = Request::parse(args, &[], &["FROM", "LIMIT", "STORE"])?;
-    let from = request.number("FROM")?.filter(|from| *from > 0).unwrap_or(ctx.compacted());
+    let from = resumed_or_oldest(ctx, request.number("FROM")?.unwrap_or(0))?;
     records(ctx, all_steps(ctx, from)?, &request)
 }
 
@@ -115,11 +120,11 @@ pub(crate) fn watch(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object
         claim::check(ctx)?;
     }
     let end = ctx.next_revision();
-    let from = match (ctx.quiet_through(), request.number("FROM")?) {
-        (Some(quiet), _) => quiet + 1,
-        (None, Some(0)) => ctx.compacted(),
-        (None, from) => from.unwrap_or(end),
+    let from = match ctx.quiet_through() {
+        Some(quiet) => quiet + 1,
+        None => request.number("FROM")?.unwrap_or(end),
     };
+    let from = resumed_or_oldest(ctx, from)?;
     check_offset(ctx, from.max(end), end)?;
     let key = request.get("ID").map(instance_key);
     let (page, rest) = match &key {

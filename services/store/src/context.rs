@@ -179,6 +179,8 @@ impl<'a> Context<'a> {
 
     /// Makes the revisions before `revision` unreadable. Their memory is freed in the background.
     pub fn compact(&mut self, revision: Revision) -> Result<()> {
+        // Nothing between a lost revision and the floor is readable either.
+        let revision = self.gap_at(revision).map_or(revision, |gap| gap.floor);
         if revision == self.compacted() {
             return Err(self.compacted_error());
         }

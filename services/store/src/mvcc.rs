@@ -1,6 +1,9 @@
 //! One store's tables and all reads of them. [`crate::transaction`] makes the writes.
 
 mod changes;
+mod gaps;
+
+pub(crate) use gaps::Gap;
 
 use crate::codec::{put_numbers, take_number};
 use crate::limits::SCAN_KEYS_MAX;
@@ -33,10 +36,13 @@ pub(crate) enum Table {
     Deadlines,
     /// Time and deadline ID.
     Schedule,
+    /// The floor of a [`Gap`], to its other revisions. Empty below [`crate::FeatureLevel::V6`].
+    Gaps,
 }
 
 impl Table {
-    pub(crate) const ALL: [Table; 6] = [Table::Current, Table::History, Table::Changes, Table::Rows, Table::Deadlines, Table::Schedule];
+    pub(crate) const ALL: [Table; 7] =
+        [Table::Current, Table::History, Table::Changes, Table::Rows, Table::Deadlines, Table::Schedule, Table::Gaps];
 }
 
 /// How much history automatic compaction keeps. History beyond either limit is discarded; zero disables a limit.
@@ -177,11 +183,13 @@ impl Header {
 pub struct Store {
     pub(crate) header: Header,
     pub(crate) tables: [Tree; Table::ALL.len()],
+    /// The revision after which replay first found a transaction missing, until the store is raised. Not persisted.
+    pub(crate) skipped_after: Option<Revision>,
 }
 
 impl Default for Store {
     fn default() -> Store {
-        Store { header: Header { revision: 1, ..Header::default() }, tables: Default::default() }
+        Store { header: Header { revision: 1, ..Header::default() }, tables: Default::default(), skipped_after: None }
     }
 }
 
@@ -214,7 +222,9 @@ impl Store {
 
     /// A digest of all contents, independent of their layout in memory. O(1).
     pub fn digest(&self) -> u64 {
-        hash_numbers([hash_numbers(self.header.to_numbers()), hash_numbers(self.tables.each_ref().map(Tree::digest))])
+        let [others @ .., gaps] = self.tables.each_ref().map(Tree::digest);
+        // An empty table's digest is zero, so a store without gaps has the digest that older releases compute.
+        hash_numbers([hash_numbers(self.header.to_numbers()), hash_numbers(others)]) ^ gaps
     }
 
     /// The current version of a key.
@@ -243,7 +253,10 @@ impl Store {
         if revision > self.revision() {
             return Err(Error::new("FUTUREREV", format!("revision {revision} is newer than the current revision {}", self.revision())));
         }
-        if revision < self.compacted() { Err(self.compacted_error()) } else { Ok(()) }
+        if revision < self.compacted() {
+            return Err(self.compacted_error());
+        }
+        self.gap_at(revision).map_or(Ok(()), |gap| Err(gap.error()))
     }
 
     pub(crate) fn compacted_error(&self) -> Error {
@@ -412,7 +425,7 @@ impl Store {
     pub(crate) fn compaction_due(&self) -> Option<u64> {
         let Retention { revisions, age_ms } = self.retention();
         let with_slack = |limit: u64| limit.saturating_add(limit / 16);
-        if self.has_garbage() || (revisions > 0 && self.revision() - self.compacted() > with_slack(revisions)) {
+        if self.has_garbage() || (revisions > 0 && self.revision_before(with_slack(revisions)) > self.compacted()) {
             return Some(0);
         }
         if age_ms == 0 {
@@ -424,7 +437,7 @@ impl Store {
     /// The oldest revision that the retention policy keeps.
     pub(crate) fn oldest_to_keep(&self, now: u64) -> Revision {
         let Retention { revisions, age_ms } = self.retention();
-        let by_count = if revisions > 0 { self.revision().saturating_sub(revisions) } else { 0 };
+        let by_count = if revisions > 0 { self.revision_before(revisions) } else { 0 };
         by_count.max(if age_ms > 0 { self.revision_at(now.saturating_sub(age_ms)) } else { 0 })
     }
 }

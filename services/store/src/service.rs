@@ -102,7 +102,7 @@ impl Service {
         Service { on_resume, ..self }
     }
 
-    /// Declares that clients keep its revisions. Its stores then start at, or are raised and compacted to, [`Context::counter_floor`].
+    /// Declares that clients keep its revisions. Its stores then start at, or are raised to, [`Context::counter_floor`].
     #[doc(hidden)]
     pub const fn raises_revision(self) -> Service {
         Service { raises_revision: true, ..self }

@@ -4,7 +4,7 @@
 //! and digest. In an incremental snapshot, a chunk that comes with a location holds a table number and a [`LeafSummary`].
 
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
-use crate::mvcc::{Header, Table};
+use crate::mvcc::{Gap, Header, Table};
 use crate::spill::{Contents, Location, Spill};
 use crate::tree::{LeafSummary, Leaves, Row, SpillEntry, Tree};
 use crate::{Change, Corrupt, Entry, Retention, Store, StoreId};
@@ -115,7 +115,7 @@ pub(crate) fn load(store: &mut Store, mut chunk: &[u8]) -> Result<(), Corrupt> {
 /// Like [`load`], for a chunk that stands for a cold leaf. `None` if it is malformed.
 pub(crate) fn load_cold(store: &mut Store, chunk: &[u8], contents: Contents<'_>, log: Option<Arc<dyn Spill>>) -> Option<()> {
     let decoded = chunk.split_first().and_then(|(table, rest)| Some((*Table::ALL.get(usize::from(*table))?, LeafSummary::decode(rest)?)));
-    let decoded = decoded.filter(|(table, _)| !matches!(table, Table::Deadlines | Table::Schedule));
+    let decoded = decoded.filter(|(table, _)| !matches!(table, Table::Deadlines | Table::Schedule | Table::Gaps));
     match contents {
         Contents::Entry(id) => {
             let entry = SpillEntry::new(log?, id);
@@ -149,5 +149,6 @@ fn is_valid(row: Row<'_>, table: Table) -> bool {
         Table::Rows => true,
         Table::Deadlines => row.1.len() == 8,
         Table::Schedule => row.0.len() >= 8,
+        Table::Gaps => Gap::decode(row).is_some(),
     }
 }

@@ -6,7 +6,7 @@ mod write_set;
 
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::mvcc::{Header, Table, change_position, history_key};
+use crate::mvcc::{Gap, Header, Table, change_position, history_key};
 use crate::spill::Prefetch;
 use crate::tree::RemovedRows;
 use crate::{Change, ChangeKind, Entry, Retention, Revision, Store};
@@ -48,6 +48,8 @@ pub(crate) enum Op<'a> {
     Load(Entry<'a>),
     /// See [`crate::Context::unload`].
     Unload(&'a [u8]),
+    /// Notes the revisions that the transaction's base revision skips. Needs [`crate::FeatureLevel::V6`].
+    Gap(Gap),
 }
 
 impl<'a> Op<'a> {
@@ -77,6 +79,7 @@ impl<'a> Op<'a> {
                 put(35, &[key, value], &[create_revision, mod_revision, version, tag as u64]);
             }
             Op::Unload(key) => put(36, &[key], &[]),
+            Op::Gap(Gap { complete, last, floor }) => put(37, &[], &[complete, last, floor]),
         }
     }
 
@@ -109,6 +112,7 @@ impl<'a> Op<'a> {
                 tag: take_number(input)? as i64,
             }),
             36 => Op::Unload(take_bytes(input, KEY_BYTES_MAX)?),
+            37 => Op::Gap(Gap { complete: take_number(input)?, last: take_number(input)?, floor: take_number(input)? }.validated()?),
             _ => return None,
         })
     }
@@ -122,8 +126,12 @@ pub(crate) fn replay(store: &mut Store, mut effects: &[u8]) -> Option<bool> {
     while !effects.is_empty() {
         ops.push(Op::decode(&mut effects)?);
     }
-    // If `repair` discarded earlier entries, the later revisions keep their numbers.
-    store.header.revision = store.header.revision.max(base);
+    if base > store.revision() {
+        // Either the store was raised, or `repair` discarded earlier entries. The later revisions then keep their numbers.
+        let is_raised = ops.iter().any(|op| matches!(op, Op::Gap(_)) || *op == Op::Compact(base));
+        store.skipped_after = if is_raised { None } else { store.skipped_after.or(Some(store.revision())) };
+        store.header.revision = base;
+    }
     let mut transaction = Transaction::begin(store);
     transaction.apply_all(&ops);
     transaction.commit(time_ms);
@@ -203,7 +211,11 @@ impl<'a> Transaction<'a> {
                 self.schedule(id, Some(&at.to_be_bytes()));
             }
             Op::ClearDeadline(id) => self.schedule(id, None),
-            Op::Compact(revision) => self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted()),
+            Op::Compact(revision) => {
+                self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted());
+                self.remove_compacted_gaps();
+            }
+            Op::Gap(gap) => self.add_gap(gap),
             Op::Purge(bytes) => self.purge(bytes as usize),
             Op::Forget(position) => self.forget(position),
             Op::SetRetention(retention) => self.store.header.retention = retention,

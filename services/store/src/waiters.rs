@@ -110,6 +110,10 @@ impl Waiters {
 
 /// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many, or a large delete is yet to add some.
 fn changed_keys(store: &Store, seen: Revision) -> Option<Vec<&[u8]>> {
+    // A watcher that waited before the store was raised may be at a lost revision.
+    if store.gap_after(seen).is_some() {
+        return None;
+    }
     let changes = store.changes(seen + 1).ok().filter(|changes| seen <= store.revision() && changes.len() <= SCAN_KEYS_MAX)?;
     let mut keys: Vec<&[u8]> = changes.map(|change| (!change.is_deferred()).then_some(change.key)).collect::<Option<_>>()?;
     keys.sort_unstable();

@@ -66,10 +66,10 @@ pub struct RestoreOptions {
     /// With --cluster, restore only this group, directly into --dir.
     #[arg(long, value_name = "NAME", requires = "cluster")]
     group: Option<String>,
-    /// Continue revisions, fencing tokens and job IDs above any issued before, and compact the history. This is the default.
+    /// Continue revisions, fencing tokens and job IDs above any issued before. This is the default.
     #[arg(long)]
     raise_counters: bool,
-    /// Keep the history and the counters as they were, to inspect old data. Fencing tokens repeat, and watchers can miss changes.
+    /// Continue them from the backup. Fencing tokens repeat, and watchers can miss changes.
     #[arg(long, conflicts_with = "raise_counters")]
     keep_counters: bool,
     /// Key file for encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.

@@ -51,8 +51,12 @@ pub struct RepairOptions {
     #[arg(long, group = "way")]
     skip: bool,
 
-    /// Keep the history of versioned keys and state machines. Lost fencing tokens repeat, and watchers can miss changes.
+    /// Continue revisions, fencing tokens and job IDs above any issued before. This is the default.
     #[arg(long)]
+    raise_counters: bool,
+
+    /// Continue them from the repaired data. Fencing tokens repeat, and watchers can miss changes.
+    #[arg(long, conflicts_with = "raise_counters")]
     keep_counters: bool,
 
     /// Key file for an encrypted directory.

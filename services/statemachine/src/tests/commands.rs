@@ -159,6 +159,22 @@ fn migration_checks_the_state_and_moves_the_deadline() {
 }
 
 #[test]
+fn history_survives_raised_offsets() {
+    let mut server = Server::new();
+    server.0.stores().counter_floor().store(1 << 50, std::sync::atomic::Ordering::SeqCst);
+    server.ok(&format!("APPLY a {PAY}"));
+    server.0.restart();
+    let raised = (1_u64 << 50) + 1;
+    assert_eq!(server.column("LOG", "records", "/offset"), json!([2, 3, raised]));
+    assert_eq!(server.column("HISTORY a", "records", "/offset"), json!([3, raised]));
+    assert_eq!(server.column("WATCH FROM 4", "events", "/event"), json!(["PAY"]));
+    assert_eq!(server.ok("GET a OFFSET 3")["state"], "created");
+    for line in ["GET a OFFSET 4", "WATCH FROM 5", "WATCH ID a FROM 5", "LOG FROM 5"] {
+        server.fails(line, "COMPACTED");
+    }
+}
+
+#[test]
 fn history_is_readable_until_compacted() {
     let mut server = Server::new();
     server.ok("CREATE order ID idle");

@@ -1,8 +1,9 @@
 //! The counter floor: a number above every revision and ID that was issued before the data was restored from a backup.
 
 use super::{StoreId, Stores};
+use crate::mvcc::Gap;
 use crate::transaction::Op;
-use crate::{Revision, Store};
+use crate::{FeatureLevel, Revision, Store};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -33,9 +34,12 @@ impl Stores {
     pub(super) fn raise_if_needed(&mut self, id: &StoreId, now: u64) {
         let Some(floor) = self.revision_floor(id) else { return };
         let Some(slot) = self.slots.get_mut(id).filter(|slot| slot.store.revision() < floor) else { return };
-        slot.store.header.revision = floor;
+        let last = std::mem::replace(&mut slot.store.header.revision, floor);
+        let complete = slot.store.skipped_after.take().unwrap_or(last);
         self.write(id, now, |ctx| {
-            ctx.apply(Op::Compact(floor));
+            // Older releases can only refuse the lost revisions together with all earlier ones.
+            let keeps_history = ctx.feature_level() >= FeatureLevel::V6;
+            ctx.apply(if keeps_history { Op::Gap(Gap { complete, last, floor }) } else { Op::Compact(floor) });
             Ok(())
         });
     }

@@ -40,7 +40,7 @@ const SUBCOMMANDS: &[Row] = &[
         "replicaset|force-recover",
         -2,
         CHANGE,
-        "[node-id]",
+        "[node-id] [KEEP-COUNTERS | RAISE-COUNTERS]",
         "Reports what a forced recovery may lose. Given this node's ID, restarts it as the only member.",
     )
     .attributes(&[Attribute::Audited]),
