@@ -20,6 +20,7 @@ mod jobs;
 mod keys;
 mod limits;
 mod machines;
+mod misspelling;
 mod monitoring;
 mod namespaces;
 mod nodes;

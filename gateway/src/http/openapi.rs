@@ -18,7 +18,7 @@ pub(super) fn opening() -> OpenApi {
         info(
             title = "Corewheel",
             description = "Key-value and administration API. A route requires the ACL permissions of the commands it runs. \
-                Requests that change data reject unknown parameters."
+                Requests that change data reject unknown parameters, and reads reject misspelled ones."
         ),
         tags(
             (name = "keys", description = "Read and write keys"),

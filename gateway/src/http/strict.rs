@@ -1,12 +1,15 @@
-//! Rejects undeclared input on requests that change data, so that a misspelled parameter cannot select the wrong target.
+//! Rejects undeclared input, so that a misspelled parameter cannot select the wrong target.
 //!
 //! A route's OpenAPI operation is its allowlist. This middleware rejects query parameters and bodies that the operation does not declare.
-//! Declared JSON bodies use `deny_unknown_fields`, which the tests check on every route.
+//! Declared JSON bodies use `deny_unknown_fields`, which the tests check on every route. Browsers and libraries add parameters of their own
+//! to reads, so a read is rejected only for a [misspelling].
 
 use super::error::ApiError;
+use super::misspelling;
 use crate::pool::Pool;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Query, Request, State};
+use axum::http::Method;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use serde_json::Value;
@@ -23,18 +26,26 @@ pub(super) fn enforce((schemas, paths, handlers): UtoipaMethodRouter<Pool>) -> U
 }
 
 async fn check(State(operations): State<Arc<Value>>, mut request: Request, next: Next) -> Result<Response, ApiError> {
-    if request.method().is_safe() {
+    let is_read = request.method().is_safe();
+    if is_read && request.uri().query().is_none() {
         return Ok(next.run(request).await);
     }
-    let operation = &operations[request.method().as_str().to_ascii_lowercase()];
-    let parameters = operation["parameters"].as_array().into_iter().flatten();
-    let declared: Vec<&str> = parameters.filter(|each| each["in"] == "query").filter_map(|each| each["name"].as_str()).collect();
+    // The handler of `GET` also serves `HEAD`.
+    let method = if request.method() == Method::HEAD { "get" } else { request.method().as_str() };
+    let operation = &operations[method.to_ascii_lowercase()];
+    let declared = query_parameters(operation);
     let hint = || match declared[..] {
         [] => "this route takes no query parameters".to_owned(),
         _ => format!("valid query parameters: {}", declared.join(", ")),
     };
     let Query(query) =
         Query::<Vec<(String, String)>>::try_from_uri(request.uri()).map_err(|error| ApiError::malformed(error.body_text()))?;
+    if is_read {
+        return match misspelling::find(&query, &declared) {
+            Some((name, meant)) => Err(ApiError::malformed(format!("unknown query parameter `{name}`; did you mean `{meant}`?"))),
+            None => Ok(next.run(request).await),
+        };
+    }
     if let Some((name, _)) = query.iter().find(|(name, _)| !declared.contains(&name.as_str())) {
         return Err(ApiError::malformed(format!("unknown query parameter `{name}`; {}", hint())));
     }
@@ -44,6 +55,11 @@ async fn check(State(operations): State<Arc<Value>>, mut request: Request, next:
         return Err(ApiError::malformed(format!("{problem}: no request body is accepted; {}", hint())));
     }
     Ok(next.run(request).await)
+}
+
+fn query_parameters(operation: &Value) -> Vec<&str> {
+    let parameters = operation["parameters"].as_array().into_iter().flatten();
+    parameters.filter(|each| each["in"] == "query").filter_map(|each| each["name"].as_str()).collect()
 }
 
 /// Describes a body that should be empty. `{}` and `null` count as empty, because some clients always send JSON.
@@ -132,12 +148,47 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn reads_reject_misspelled_parameters() {
+        for (uri, meant) in [
+            ("/v1/keys/k?namspace=3", "namespace"),
+            ("/v1/keys/k?_=1&nmespce=3", "namespace"),
+            ("/v1/keys/k?db=3", "namespace"),
+            ("/v1/keys?Prefix=a", "prefix"),
+            ("/v1/keys?prefex=a", "prefix"),
+            ("/v1/keys?tpye=hash", "type"),
+            ("/v1/keys?match=a*", "pattern"),
+            ("/v1/kv?keysOnly=true", "keys_only"),
+            ("/v1/kv/k?revison=2", "revision"),
+            ("/v1/watch?form=2", "from"),
+            ("/v1/queues/q/jobs?status=dead", "state"),
+            ("/v1/queues/q/jobs/1?wait=500", "wait_ms"),
+        ] {
+            assert_rejects("get", uri, "", meant).await;
+        }
+        assert_eq!(send("head", "/v1/keys/k?namspace=3", "").await.0, 400);
+    }
+
+    #[test]
+    fn no_read_rejects_a_common_extra() {
+        let extras = "_ _t _limit t ts v ver cb r rand random nonce nocache cachebuster cache_bust time timestamp date rev hash ref source \
+                      utm_source utm_medium utm_campaign gclid fbclid code mode lang locale pretty debug session request_id trace_id id 17000";
+        let query: Vec<_> = extras.split(' ').map(|name| (name.to_owned(), "1".to_owned())).collect();
+        let api = serde_json::to_value(described_routes().to_openapi()).unwrap();
+        for (path, operations) in api["paths"].as_object().unwrap() {
+            let declared = query_parameters(&operations["get"]);
+            assert_eq!(misspelling::find(&query, &declared), None, "{path}");
+        }
+    }
+
+    #[tokio::test]
     async fn declared_input_and_reads_are_forwarded() {
         for (method, uri, body) in [
             ("put", "/v1/keys/k?ttl=5&namespace=3&", "db=3"),
             ("post", "/v1/counters/n?by=2", "{}"),
             ("post", "/v1/snapshots?", ""),
             ("get", "/v1/keys/k?cachebuster=1", ""),
+            ("get", "/v1/keys/k?db=0", ""),
+            ("get", "/v1/keys/k?db=3&namespace=3", ""),
         ] {
             assert_eq!(send(method, uri, body).await.0, FORWARDED, "{method} {uri}");
         }
