@@ -1,9 +1,10 @@
 //! Eviction when memory is short: the policies, and how much is evicted when.
 //!
-//! `access` tracks the use of records, `sample` chooses victims, and `ledger` shares one limit between shards.
+//! `access` tracks the use of records, `sample` chooses victims, `inbox` exempts undelivered messages, and `ledger` shares one limit between shards.
 
 mod access;
 mod history;
+mod inbox;
 mod ledger;
 mod sample;
 

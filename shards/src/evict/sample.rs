@@ -36,7 +36,7 @@ const SAMPLE_ATTEMPTS: usize = 4;
 const KEYS_WITHOUT_REPEATS: usize = 1 << 14;
 /// The number of candidates kept from earlier samples.
 const POOL: usize = 16;
-/// Random keys that are tried before all count as pinned by the change index.
+/// Random keys that are tried before all count as pinned.
 const PINNED_DRAWS_MAX: usize = 128;
 
 /// The best candidates so far.
@@ -139,13 +139,16 @@ impl Shard {
     #[inline(always)]
     pub(super) fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
         if only_db.is_none() && !self.tracks_changes() {
-            self.victim_from_pool(None, self.eviction, now)
-        } else {
-            self.restricted_victim(only_db, now)
+            let victim = self.victim_from_pool(None, self.eviction, now)?;
+            if !self.has_undelivered_messages(self.raw_record(victim.entry.handle)) {
+                return Some(victim);
+            }
         }
+        self.restricted_victim(only_db, now)
     }
 
-    /// Skips the keys that the change index needs. If the policy keeps choosing those, it takes any other.
+    /// Skips pinned keys: inboxes with messages, and the keys that the change index needs. If the policy keeps choosing those, it takes
+    /// any other.
     fn restricted_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
         // The shard-wide pool does not apply to a single database.
         let pool = only_db.map(|_| std::mem::take(&mut self.pool));
@@ -156,7 +159,8 @@ impl Shard {
             victim = self.victim_from_pool(only_db, eviction, now);
             let Some(Victim { db, entry, .. }) = victim else { break };
             let key = self.tracks_changes().then(|| self.raw_record(entry.handle).key().to_vec());
-            if !key.is_some_and(|key| self.is_pinned(db, &key, now)) {
+            let is_inbox = self.has_undelivered_messages(self.raw_record(entry.handle));
+            if !is_inbox && !key.is_some_and(|key| self.is_pinned(db, &key, now)) {
                 break;
             }
             victim = None;
