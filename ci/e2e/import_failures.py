@@ -1,9 +1,13 @@
 """What a failed, refused or interrupted import leaves in the target, and what it reports."""
 
 import hashlib
+import os
 import signal
 import subprocess
 import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -98,9 +102,87 @@ def case_restricted_user(ours: Server) -> None:
 
 def case_failed_restore(ours: Server) -> None:
     path = aof(ours, "denied.aof")
-    assert "warning: imported keys will not expire" in tool("import", path, *as_user(ours, "-pexpireat"), code=1)
+    report = tool("import", path, *as_user(ours, "-pexpireat -client|restore-expiry"), code=1)
+    assert "warning: imported keys will not expire" in report and "stays suspended if this import is killed" in report, report
     tool("import", path, "--to", url(ours))
     assert run(ours, "PEXPIRETIME k") == LATER
+
+
+@contextmanager
+def running_import(awaited: str, *arguments: object) -> Iterator[subprocess.Popen[str]]:
+    """Yields once the import has printed `awaited`, and then kills it."""
+    command = [PROGRAM, "import", *map(str, arguments)]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
+        try:
+            assert importer.stderr and any(awaited in line for line in importer.stderr), awaited
+            yield importer
+        finally:
+            importer.kill()
+
+
+def case_killed_live_import(ours: Server) -> None:
+    """The target restores the times of keys and fields. One that became overdue meanwhile expires."""
+    run(ours, "FLUSHALL")
+    with peer("redis-8.8") as source:
+        run(source, f"SET k v PXAT {LATER}; SET lasting v; SELECT 2; HSETEX h PXAT {LATER} FIELDS 1 f v")
+        with running_import("caught up", url(source), "--to", url(ours), "--follow"):
+            run(source, "DEBUG SET-ACTIVE-EXPIRE 0; SET overdue v PX 1")
+            until(lambda: run(ours, "EXISTS overdue"))
+            assert run(ours, "PEXPIRETIME k") > LATER
+    until(lambda: "restored 3 expiry times" in ours.log())
+    assert (run(ours, "PEXPIRETIME k"), run(ours, "SELECT 2; HPEXPIRETIME h FIELDS 1 f")) == (LATER, [LATER])
+    assert (run(ours, "PEXPIRETIME lasting"), run(ours, "EXISTS overdue")) == (-1, 0)
+
+
+def case_killed_in_the_base(ours: Server) -> None:
+    """The base's keys are overdue and the commands renew them. The target removes them after a kill, so the next run starts over."""
+    count = 8000  # More than two runs can send to a paused target.
+    with peer("redis-7.0", "--appendonly", "yes") as source, source.client() as client:
+        client.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        client.pipeline_raw([["SET", number, "v", "PX", 1] for number in range(count)])
+        client.call("BGREWRITEAOF")
+        await_info(source, "aof_rewrite_in_progress:0")
+        folder = Path(source.folder.name, "appendonlydir")
+        max(folder.glob("*.incr.aof")).write_bytes(b"".join(resp.encode(["PERSIST", number]) for number in range(count)))
+        # An interrupted run saves a position in the base. The resumed run is killed.
+        run(ours, "FLUSHALL; CLIENT PAUSE 30000 WRITE")
+        with running_import("expiry is suspended", folder, "--to", url(ours)) as importer:
+            importer.send_signal(signal.SIGINT)
+            assert importer.stderr and "stopping" in importer.stderr.readline()
+            run(ours, "CLIENT UNPAUSE")
+            assert importer.wait() == 4
+        assert run(ours, "DBSIZE") > 0
+        run(ours, "CLIENT PAUSE 30000 WRITE")
+        with running_import("expiry is suspended", folder, "--to", url(ours)):
+            pass
+        run(ours, "CLIENT UNPAUSE")
+        until(lambda: run(ours, "DBSIZE") == 0)
+        assert "starting over" in tool("import", folder, "--to", url(ours))
+    assert run(ours, "DBSIZE") == count
+
+
+def case_restarted_target(_: Server) -> None:
+    """A hot restart hands over the import's connection. After a crash, the next start restores the times."""
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Server([PROGRAM, "server", "--dir", folder], cores="0") as ours,
+        ours.client() as importer,
+    ):
+        until(lambda: "  durability " in ours.log() and resp.info(importer, "persistence")["loading"] == "0")
+        suspended = LATER + 35_000_000_000_000
+        assert importer.pipeline_raw([["CLIENT", "RESTORE-EXPIRY", "ON"], ["SET", "k", "v", "PXAT", suspended]]) == [b"+OK\r\n"] * 2
+        until(Path(folder, "corewheel.importing").exists)
+        os.kill(ours.pid, signal.SIGUSR2)
+        until(lambda: not ours.alive())
+        successor = int(resp.info(importer, "server")["process_id"])
+        try:
+            assert importer.call("PEXPIRETIME", "k") == suspended
+        finally:
+            os.kill(successor, signal.SIGKILL)
+        assert "restored" not in ours.log()
+        ours.start()
+        until(lambda: not Path(folder, "corewheel.importing").exists())
+        assert run(ours, "PEXPIRETIME k") == LATER
 
 
 def case_damaged_file(ours: Server) -> None:
@@ -142,6 +224,7 @@ def case_refused_resume(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
-             case_refused_resume, case_missing_database, case_logged_scripts, case_other_kinds_of_file, case_export_names_omitted_data]
+             case_refused_resume, case_missing_database, case_logged_scripts, case_other_kinds_of_file, case_export_names_omitted_data,
+             case_killed_live_import, case_killed_in_the_base, case_restarted_target]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))

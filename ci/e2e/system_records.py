@@ -1,4 +1,4 @@
-"""Users and namespaces across backup, restore, hot restart and replication, with real server processes."""
+"""Users, namespaces and run-time settings across backup, restore, hot restart and replication, with real server processes."""
 
 import os
 import signal
@@ -79,6 +79,40 @@ def hot_restart(root: Path) -> None:
                 run(old, PROTECTED)
             finally:
                 os.kill(successor, signal.SIGKILL)
+
+
+def run_time_settings_survive_signals(root: Path) -> None:
+    """The data fits only the limit and the encoding that `CONFIG SET` chose. The client's connection is handed from process to process."""
+    config = root / "server.toml"
+    for flags in ([], ["--dir", str(root / "data"), "--durability", "none"]):
+        config.write_text('maxmemory = "8mb"\nmaxmemory-policy = "allkeys-lru"\ntimeout = 1000\nslowlog-max-len = 1\n', encoding="utf-8")
+        with server("--cores", "0", "--config", config, *flags) as first, first.client() as client:
+            pid = first.pid
+            wait_until(lambda: "durability " in first.log())
+            run(first, "CONFIG SET slowlog-max-len 2; CONFIG REWRITE")
+            run(first, "CONFIG SET slowlog-max-len 3 maxmemory 100mb timeout 2000 hash-max-listpack-value 500")
+            client.pipeline_raw([["SET", number, "x" * 100_000] for number in range(200)] + [["HSET", "hash", "field", "x" * 200]])
+            config.write_text(config.read_text(encoding="utf-8").replace("1000", "3000"), encoding="utf-8")
+            try:
+                for _ in range(2):
+                    pid = replace_process(first, client, pid)
+                    assert (client.call("DBSIZE"), client.call("OBJECT", "ENCODING", "hash")) == (201, b"listpack")
+                    values = [client.call("CONFIG", "GET", name)[1] for name in ("maxmemory", "timeout", "slowlog-max-len")]
+                    assert values == [b"104857600", b"3000", b"3"], values
+                os.kill(pid, signal.SIGHUP)
+                wait_until(lambda: "SIGHUP: slowlog-max-len: changed from '3' to '2'" in first.log())
+                assert (client.call("CONFIG", "GET", "maxmemory")[1], client.call("DBSIZE")) == (b"104857600", 201)
+            finally:
+                os.kill(pid, signal.SIGKILL)
+
+
+def replace_process(first: Server, client: resp.Client, pid: int) -> int:
+    """Hot-restarts the server that began as `first`, and returns the new process ID once it handles signals."""
+    log = Path(first.log_path)
+    banners = log.read_text(encoding="utf-8").count("  durability ")
+    os.kill(pid, signal.SIGUSR2)
+    wait_until(lambda: log.read_text(encoding="utf-8").count("  durability ") > banners)
+    return int(resp.info(client, "server")["process_id"])
 
 
 def full_sync_from_a_primary(root: Path) -> None:
@@ -184,6 +218,7 @@ def main() -> None:
         config_rewrite_reports_changes_that_flags_would_undo,
         an_applied_configuration_is_not_applied_again,
         hot_restart,
+        run_time_settings_survive_signals,
         protection_is_reported,
     ):
         with tempfile.TemporaryDirectory() as root:

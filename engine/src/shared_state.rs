@@ -17,6 +17,7 @@ use crate::migration::Idle;
 use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
+use crate::net::importers::Importers;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::replica_set::ReplicaSet;
@@ -27,6 +28,7 @@ use crate::txn::one_hop::WriteAdmission;
 use auth::Access;
 use auth::audit::Audit;
 use base::slot_map::{CoreId, SlotMap};
+use config::baseline::SettingsBaseline;
 use config::certificates::CertificateExpiries;
 use config::settings::{LatestSettings, Settings};
 use netio::{MonotonicNs, WallMs};
@@ -41,8 +43,8 @@ use persistence::wal::barrier::BarrierProgress;
 use shards::MemoryLedger;
 use shards::headroom::HeadroomLedger;
 use shards::system::Records;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use telemetry::custom::CustomMetrics;
 use telemetry::history::MetricsHistory;
 use telemetry::sql::SqlMetrics;
@@ -74,6 +76,9 @@ pub struct SharedState {
     pub archive: Archive,
     /// The newest settings.
     pub settings: LatestSettings,
+    /// The configured settings. Only a process that can be hot-restarted sets them.
+    #[doc(hidden)]
+    pub settings_baseline: OnceLock<SettingsBaseline>,
     /// The audit log.
     pub audit: Audit,
     /// The access log for audited key prefixes.
@@ -133,6 +138,9 @@ pub struct SharedState {
     pub(crate) region_reports: regions::status::Reports,
     /// Hot restart state.
     pub succession: HotRestart,
+    /// The imports that have suspended expiry.
+    #[doc(hidden)]
+    pub importers: Importers,
     /// See [`persistence::counter_floor`].
     pub(crate) counter_floor: Arc<AtomicU64>,
     failed: AtomicBool,
@@ -209,6 +217,7 @@ impl SharedState {
             write_admission: WriteAdmission::default(),
             archive: Archive::default(),
             settings: LatestSettings::default(),
+            settings_baseline: OnceLock::new(),
             audit: Audit::default(),
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
@@ -240,6 +249,7 @@ impl SharedState {
             groups: Groups::default(),
             region_reports: Default::default(),
             succession: HotRestart::default(),
+            importers: Importers::default(),
             counter_floor: Arc::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),

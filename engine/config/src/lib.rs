@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod args;
+pub mod baseline;
 pub mod catalog;
 pub mod certificates;
 pub mod compression;

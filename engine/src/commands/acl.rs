@@ -223,7 +223,7 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
 
 /// Like [`is_level_4`], for the release of levels 4 and 5.
 fn is_level_6(name: &str) -> bool {
-    name == "region|resume"
+    ["client|restore-expiry", "region|resume"].contains(&name)
 }
 
 /// Whether the release of level 3 does not know this command or category, and so could not load a rule that names it.
@@ -234,6 +234,7 @@ fn is_level_4(name: &str) -> bool {
     let command = name.split('|').next().unwrap_or(name);
     (command.starts_with("ft.") && !OLDER_SEARCH.contains(&command))
         || command.starts_with("json.")
+        || is_level_6(name)
         || matches!(command, "@json" | "kv.import" | "kv.ingest" | "region" | "sink")
         || command.strip_prefix("sql.").is_some_and(|name| NEWER_SQL.contains(&name))
         || matches!(name, "gateway|full" | "gateway|reserve" | "gateway|stores")

@@ -240,6 +240,27 @@ pub(super) fn no_touch<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     set_mode(ctx, request, Modes::NO_TOUCH, out);
 }
 
+/// `CLIENT RESTORE-EXPIRY (ON | OFF)`
+pub(super) fn restore_expiry<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some(on) = on_off(request.args().get(2)) else { return reply.error(errors::SYNTAX) };
+    let Some(conn) = ctx.connection() else { return };
+    // The gateway's connections outlive the clients that use them.
+    if conn.is_gateway() {
+        return reply.error("ERR CLIENT RESTORE-EXPIRY needs a direct connection");
+    }
+    match (conn.modes.has(Modes::IMPORTER), on) {
+        (false, true) => {
+            if let Err(refusal) = ctx.shared().importers.register() {
+                return reply.error(&refusal);
+            }
+        }
+        (true, false) => ctx.shared().importers.release(),
+        (true, true) | (false, false) => {}
+    }
+    set_mode(ctx, request, Modes::IMPORTER, out);
+}
+
 fn set_mode<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, mode: Modes, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let Some(on) = on_off(request.args().get(2)) else { return reply.error(errors::SYNTAX) };

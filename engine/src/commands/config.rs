@@ -169,6 +169,9 @@ pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let settings = Settings { users: Some(ctx.users().clone()), ..Settings::clone(settings) };
     match settings.rewrite(&path) {
         Ok(()) => {
+            if let Some(baseline) = ctx.shared().settings_baseline.get() {
+                baseline.refresh(&settings);
+            }
             let outcome = ctx.shared().system.note_config_rewrite(&settings, ctx.users());
             let respond: GatherCallback<K> = Box::new(move |_, _, reply| match outcome {
                 Ok(()) => reply.ok(),

@@ -176,6 +176,10 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     ctx.unsubscribe_all();
     ctx.stop_tracking();
     ctx.forget_multi();
+    if let Some(conn) = ctx.connection().filter(|conn| conn.modes.has(Modes::IMPORTER)) {
+        conn.modes.set(Modes::IMPORTER, false);
+        ctx.shared().importers.abandon();
+    }
     let default = ctx.users().default_user().clone();
     if !default.is_open() {
         // The client will be unauthenticated, which namespace 0 is not charged for.

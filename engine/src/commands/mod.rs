@@ -109,6 +109,7 @@ fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "client|no-touch" => client::no_touch,
         "client|pause" => client::pause,
         "client|reply" => client::reply,
+        "client|restore-expiry" => client::restore_expiry,
         "client|setinfo" => client::setinfo,
         "client|setname" => client::setname,
         "client|tracking" => tracking::tracking,

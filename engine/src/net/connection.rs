@@ -203,6 +203,9 @@ modes! {
     TRACED = 21;
     /// A reply is being built. Push messages are held back, so that they cannot split a multi-part `EXEC` reply.
     ANSWERING = 22;
+    /// `CLIENT RESTORE-EXPIRY ON`.
+    #[doc(hidden)]
+    IMPORTER = 23;
     /// Not charged to the selected namespace, because the client is not authenticated or may not use it.
     #[doc(hidden)]
     UNCOUNTED = 28;
@@ -233,8 +236,9 @@ impl Modes {
     pub const LISTENS: Modes = Modes(Self::MONITOR.0 | Self::REPLICA.0 | Self::LISTENER.0);
 
     /// Modes that survive a hot restart: they are either transferred or derived from the user.
-    pub const PASSED_ON: Modes =
-        Modes(Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0 | Self::UNCOUNTED.0);
+    pub const PASSED_ON: Modes = Modes(
+        Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0 | Self::UNCOUNTED.0 | Self::IMPORTER.0,
+    );
 
     /// Whether these flags are a subset of `modes`.
     pub fn is_within(self, modes: Modes) -> bool {

@@ -125,6 +125,9 @@ pub struct TransferredClient {
     unix: bool,
     cluster_port: bool,
     readonly: bool,
+    /// `CLIENT RESTORE-EXPIRY ON`.
+    #[serde(default)]
+    importer: bool,
 }
 
 impl HotRestart {

@@ -11,6 +11,8 @@ pub mod connection;
 pub(crate) mod eviction;
 mod gateway_client;
 pub mod hot_restart;
+#[doc(hidden)]
+pub mod importers;
 mod large_buffers;
 pub(crate) mod listeners;
 pub(crate) mod login;

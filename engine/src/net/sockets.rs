@@ -474,6 +474,9 @@ impl<K: Kernel> Core<K> {
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
             self.executor.quotas.leave(conn.db);
         }
+        if closed.as_ref().is_some_and(|conn| conn.modes.has(Modes::IMPORTER)) {
+            self.shared.importers.abandon();
+        }
         self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);
         self.sessions().release_buffers(id);

@@ -31,6 +31,9 @@ pub(crate) struct Position {
     /// The target had no keys when the import first started.
     #[serde(default)]
     pub(crate) started_empty: bool,
+    /// The target's keys are those of a killed run, so they are replaced.
+    #[serde(default)]
+    pub(crate) replaces_own_keys: bool,
     #[serde(default)]
     pub(crate) suspension: Suspension,
     pub(crate) tally: Tally,
@@ -54,9 +57,15 @@ impl Position {
             unsure: false,
             keys: None,
             started_empty: false,
+            replaces_own_keys: false,
             suspension: Suspension::default(),
             tally: Tally::default(),
         }
+    }
+
+    /// The beginning of the same import, into the same target.
+    pub(crate) fn rewind(self) -> Position {
+        Position { started_empty: self.started_empty, replaces_own_keys: self.replaces_own_keys, ..Position::start(self.source) }
     }
 
     /// Records a position between two items of an RDB file.

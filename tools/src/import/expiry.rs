@@ -3,9 +3,11 @@
 //! Redis expires nothing while it loads an AOF or applies its primary's stream, because a later command may renew the key. The target
 //! is an ordinary running server, so the importer adds [`OFFSET_MS`] to the expiry times it sends and subtracts it in a final scan.
 //! The state lives in the keys themselves: it follows `RENAME`, `COPY` and `SWAPDB`, survives a restart, and needs no memory here.
+//! If the importer is killed, the target [runs that scan itself](super::guard).
 
 use super::Import;
 use super::commands::is_script;
+use super::guard::Guard;
 use super::probe::{Scan, query, select};
 use crate::value::{Entry, Value};
 use crate::{ToolError, now_ms};
@@ -43,20 +45,14 @@ pub(crate) struct Suspension {
     pub(super) in_use: bool,
     /// Whether any belonged to a hash field.
     has_fields: bool,
+    /// The target restores the times when the importer's connection closes.
+    #[serde(default)]
+    pub(super) is_guarded: bool,
 }
 
 /// The real expiry time of a possibly suspended one.
 pub(super) fn real_time(at_ms: u64) -> u64 {
     if SUSPENDED.contains(&at_ms) { at_ms - OFFSET_MS } else { at_ms }
-}
-
-/// Printed in advance, because a killed process cannot report what it leaves behind.
-pub(super) fn announce() {
-    eprintln!("note: expiry is suspended in the target (TTLs show about 1,100 years) until this import completes");
-}
-
-pub(super) fn warn_not_restored(error: &ToolError) {
-    eprintln!("warning: imported keys will not expire until this import is run to completion: {error}");
 }
 
 /// The argument of a command that sets an expiry time.
@@ -109,6 +105,12 @@ fn count_at(args: &[&[u8]], index: usize) -> Option<usize> {
 }
 
 impl Import {
+    /// From now on, suspends all expiry times of a file.
+    pub(super) fn begin_suspension(&mut self) -> Result<(), ToolError> {
+        self.position.suspension.horizon_ms = HORIZON_MAX_MS;
+        self.request_guard()
+    }
+
     /// The expiry time to send in place of `at_ms`.
     fn suspend(&mut self, db: u32, at_ms: u64) -> u64 {
         let (state, tally) = (&mut self.position.suspension, &mut self.position.tally);
@@ -123,7 +125,7 @@ impl Import {
             return at_ms;
         }
         if !std::mem::replace(&mut state.in_use, true) && !self.is_startup {
-            announce();
+            self.guard.announce_suspension();
         }
         if SUSPENDED.contains(&at_ms) {
             tally.skip("exact expiry time", "times in the years 3079 to 3205 are reserved and move to the end of that range");
@@ -254,16 +256,20 @@ impl Import {
             let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
             while self.map_page(&mut scan, real_time)? {}
         }
-        Ok(())
+        self.release_guard()
     }
 
     /// Best effort after a failure, so that the keys imported so far still expire.
     pub(super) fn abort_replay(&mut self) {
+        if !self.position.suspension.in_use && self.guard != Guard::Held {
+            return;
+        }
+        let outcome = self.pipeline.discard().and_then(|()| self.resume_expiry());
         if !self.position.suspension.in_use {
             return;
         }
-        if let Err(error) = self.pipeline.discard().and_then(|()| self.resume_expiry()) {
-            return warn_not_restored(&error);
+        if let Err(error) = outcome {
+            return self.guard.warn_not_restored(&error);
         }
         eprintln!("the keys imported so far remain in the target; their expiry times have been restored");
         // Keys that the rest of a file renews may now be gone. A resumed live import copies such keys again.
@@ -311,7 +317,7 @@ impl Import {
 }
 
 /// The fields that have an expiry time, from the reply to `DUMP`.
-fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
+pub(super) fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
     let failed = |error: &str| ToolError::new(format!("cannot read field expiry times from the target: {error}"));
     let payload = match reply {
         Answer::Bulk(payload) => payload,
@@ -384,7 +390,7 @@ mod tests {
         let times = Arc::new(Mutex::new(initial));
         let mut import = import_into(times.clone());
         let mut advance_from = |horizon: i64| {
-            import.position.suspension = Suspension { horizon_ms: horizon as u64, in_use: true, has_fields: false };
+            import.position.suspension = Suspension { horizon_ms: horizon as u64, in_use: true, ..Suspension::default() };
             import.advance_horizon().unwrap();
             while import.horizon_scan.is_some() {
                 import.advance_horizon().unwrap();

@@ -1,10 +1,12 @@
 //! `corewheel import`: loads RDB, AOF, CSV or JSON Lines files, or a live server's data, into a running server.
 
+pub mod abandoned;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod etcd;
 mod expiry;
 pub(crate) mod files;
+mod guard;
 pub(crate) mod pipeline;
 pub(crate) mod probe;
 pub(crate) mod psync;
@@ -25,6 +27,7 @@ use clap::{Args, ValueEnum};
 use client::{TlsConfig, TlsOptions};
 use commands::{Commands, Replay};
 use files::Parts;
+use guard::Guard;
 use pipeline::Pipeline;
 use probe::{ExpiryRules, Scan};
 use shards::rdb::{self, Item, Reader};
@@ -189,15 +192,25 @@ fn position_beside(source: &Path) -> PathBuf {
 /// The starting position: the beginning, or where an interrupted import of the same files stopped.
 fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, ToolError> {
     let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
-    let Some(found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
+    let Some(mut found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
     if found.source != parts.identity {
         return Err(ToolError::new(format!("{} does not match the source files; start over with --restart", shown())));
     }
-    if found.unsure {
+    // The target has restored the expiry times of a killed run, so keys that the rest of the files renew may be gone.
+    let is_cut_short = found.suspension.is_guarded && found.part < parts.files.len();
+    let may_lack_keys = is_cut_short && found.suspension.in_use;
+    let is_in_base = found.keys.is_some();
+    if found.unsure || (may_lack_keys && !is_in_base) {
         return Err(ToolError::new(format!(
             "the previous import ended during command replay and cannot be resumed; empty the target and use --restart ({})",
             shown()
         )));
+    }
+    // Keys that it sent after its last save must be suspended again, even if nothing was before.
+    found.replaces_own_keys |= is_cut_short && found.started_empty;
+    if may_lack_keys {
+        eprintln!("starting over, because the previous import was killed and its keys may have expired");
+        return Ok(found.rewind());
     }
     eprintln!("resuming at offset {} of file {}", found.at, found.part + 1);
     Ok(found)
@@ -218,6 +231,7 @@ pub(crate) struct Import {
     /// It runs at a server's [first start](startup). No client sees the target, and the log must not name keys.
     is_startup: bool,
     rules: ExpiryRules,
+    guard: Guard,
     /// The scan that suspends the expiry times before a new horizon.
     horizon_scan: Option<Scan>,
     verification: Verification,
@@ -248,18 +262,17 @@ impl Import {
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
         let peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
         let import = Import::over(peer, stop, file, position, Progress::new("import", bytes, options.quiet))?;
-        Ok(Import { replace: options.existing == Existing::Replace, live: bytes.is_none(), ..import })
+        let replace = options.existing == Existing::Replace || import.position.replaces_own_keys;
+        Ok(Import { replace, live: bytes.is_none(), ..import })
     }
 
     /// An import of files into the target `peer`, which keeps existing keys.
     fn over(mut peer: Peer, stop: Stop, file: PositionFile, mut position: Position, progress: Progress) -> Result<Import, ToolError> {
         let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
         position.started_empty |= position.tally.total() == 0 && !occupied;
-        if position.suspension.in_use {
-            expiry::announce();
-        }
         Ok(Import {
             rules: ExpiryRules::fetch(&mut peer)?,
+            guard: Guard::NotRequested,
             horizon_scan: None,
             verification: Verification::default(),
             pipeline: Pipeline::new(peer),
@@ -332,16 +345,18 @@ impl Import {
             // Before the base is loaded: without the commands that follow, its keys are outdated.
             self.check_may_overwrite()?;
         }
-        if !parts.is_snapshot() {
-            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
+        if !parts.is_snapshot() || self.position.suspension.horizon_ms > 0 {
+            self.begin_suspension()?;
         }
         match self.files(parts) {
             Ok(true) => self.pause().and_then(|()| self.resume_expiry()).map(|()| true).inspect_err(|error| {
                 if self.position.suspension.in_use {
-                    expiry::warn_not_restored(error);
+                    self.guard.warn_not_restored(error);
                 }
             }),
             Ok(false) => {
+                self.release_guard()?;
+                self.save()?;
                 if self.position.suspension.in_use {
                     eprintln!("imported keys do not expire until the import is resumed and completes");
                 }
@@ -433,9 +448,7 @@ impl Import {
         };
         match item {
             Item::About { name, value } if self.live => self.position.db = stream_database(name, value).unwrap_or(self.position.db),
-            Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => {
-                self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS
-            }
+            Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => self.begin_suspension()?,
             // A later `EVALSHA` may name it.
             Item::About { name: b"lua", value } if self.position.suspension.horizon_ms > 0 => {
                 self.pipeline.command(self.position.db, &[b"SCRIPT", b"LOAD", value], tally)?
@@ -503,7 +516,7 @@ impl Import {
     pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
         self.check_may_overwrite()?;
         if !self.live {
-            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
+            self.begin_suspension()?;
         }
         self.position.unsure = true;
         self.save()

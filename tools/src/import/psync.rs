@@ -57,6 +57,7 @@ pub(crate) fn run(
             "the target is not empty and replicated commands may overwrite its keys; empty it or pass --existing replace",
         ));
     }
+    import.request_guard()?;
     // An earlier run restored all expiry times when it stopped.
     import.position.suspension.horizon_ms = 0;
     import.advance_horizon()?;

@@ -78,6 +78,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     if let Err(error) = engine::memory::capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
+    crate::import_expiry::watch(&server);
     let port = server.settings.port;
     let mut client = match Client::connect(port).and_then(|mut client| client.fill(options.keys).map(|()| client)) {
         Ok(client) => client,

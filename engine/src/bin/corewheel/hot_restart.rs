@@ -8,10 +8,13 @@
 //! An intermediate process reparents the new server to the service manager. Otherwise systemd would kill it on stop instead of waiting for
 //! a graceful shutdown.
 
+mod settings;
+
 use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, complain, sd_notify};
 use base::host_memory::free_bytes;
 use config::args::ServerConfig;
+use config::baseline::{RuntimeChange, SettingsBaseline};
 use config::settings::{Origin, Settings};
 use engine::net::hot_restart::{RestartMessage, TransferredClient};
 use engine::runtime::server::Server;
@@ -129,8 +132,13 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
     if settings.listens.iter().any(is_any_port) {
         return Err("the server was started with --port 0, so the new process would use a different port".to_owned());
     }
+    settings::check_size(shared, settings)?;
     if settings.dir.is_some() {
         return Ok(());
+    }
+    // Only a data directory would remember that.
+    if shared.importers.status().is_abandoned {
+        return Err("the server is restoring the expiry times of an unfinished import; try again when the log reports the end".to_owned());
     }
     if let Some(origin) = &settings.origin {
         return Err(format!("the server is an in-memory replica of {origin}; restart it normally to resynchronize"));
@@ -152,11 +160,11 @@ fn installed_program() -> io::Result<PathBuf> {
 }
 
 /// Sends `Ended`. Without a data directory, the system records and versioned stores follow through an attached pipe.
-fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
-    let ended = RestartMessage::Ended { said: shared.succession.said() };
-    let Some(records) = shared.export_system_records() else { return ended.say(successor, None) };
+fn send_ended(shared: &SharedState, settings: &Settings, successor: &FdChannel) -> io::Result<()> {
+    let ended = settings::encode_ended(shared, settings);
+    let Some(records) = shared.export_system_records() else { return successor.say(&ended, None) };
     let (reader, mut writer) = io::pipe()?;
-    ended.say(successor, Some(reader.as_fd()))?;
+    successor.say(&ended, Some(reader.as_fd()))?;
     drop(reader);
     // An older release closes the pipe unread.
     if let Err(error) = writer.write_all(&records).and_then(|()| shared.export_stores(&mut writer)) {
@@ -166,12 +174,12 @@ fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
 }
 
 /// Completes the handover after the workers have stopped. The gateway runs until its replacement is up.
-pub(crate) fn end(shared: &SharedState, successor: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
+pub(crate) fn end(shared: &SharedState, settings: &Settings, successor: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
     for (text, stays) in shared.scripts.all() {
         // Clients must reload oversized or non-UTF-8 scripts, as after any restart.
         let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(successor, None);
     }
-    let message = send_ended(shared, successor).and_then(|()| RestartMessage::hear(successor));
+    let message = send_ended(shared, settings, successor).and_then(|()| RestartMessage::hear(successor));
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
     }
@@ -185,20 +193,22 @@ pub(crate) fn end(shared: &SharedState, successor: &FdChannel, gateway_process: 
 }
 
 /// Starts the replacement server. The caller must start the gateway and then call [`Predecessor::dismiss`].
-pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), String> {
-    // Each transferred client needs a descriptor.
-    crate::fit_descriptors(&mut config.settings);
+pub(crate) fn start(mut config: ServerConfig, baseline: &SettingsBaseline) -> Result<(Server, Predecessor), String> {
     let mut predecessor = Predecessor::inherit_listeners(&mut config)?;
     let start = |config| crate::start(config).map_err(|failure| failure.to_string());
     let Some(keys) = predecessor.keys.take() else {
         let handover = predecessor.take_over()?;
+        settings::apply_before_start(baseline, &handover.settings, &mut config.settings);
         let server = start(config)?;
         handover.admit_clients(&server.shared)?;
         return Ok((server, predecessor));
     };
-    let server = start(config)?;
+    let configured_limits = config.settings.pack_limits;
+    config.settings.pack_limits = settings::running_pack_limits(&keys, &config.settings)?;
+    let mut server = start(config)?;
     server.shared.receive_keys(keys)?;
     let handover = predecessor.take_over()?;
+    settings::apply_before_promotion(baseline, &handover.settings, configured_limits, &mut server);
     if let Some(mut pipe) = handover.system_records.as_ref() {
         let mut records = Vec::new();
         pipe.read_to_end(&mut records).map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
@@ -223,6 +233,7 @@ struct Handover {
     clients: Vec<(TransferredClient, OwnedFd)>,
     scripts: Vec<(String, bool)>,
     final_offset: u64,
+    settings: Vec<RuntimeChange>,
     system_records: Option<PipeReader>,
 }
 
@@ -251,11 +262,14 @@ impl Predecessor {
         RestartMessage::Ready.say(&self.channel, None).map_err(|_| gone())?;
         let (mut clients, mut scripts) = (Vec::new(), Vec::new());
         loop {
-            match RestartMessage::hear(&self.channel).ok().flatten().ok_or_else(gone)? {
+            let (bytes, descriptor) = self.channel.hear().ok().flatten().ok_or_else(gone)?;
+            let invalid = |error: serde_json::Error| format!("invalid message from the previous process at column {}", error.column());
+            match (serde_json::from_slice::<RestartMessage>(&bytes).map_err(invalid)?, descriptor) {
                 (RestartMessage::Guest(client), Some(socket)) => clients.push((client, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
                 (RestartMessage::Ended { said: final_offset }, pipe) => {
-                    return Ok(Handover { clients, scripts, final_offset, system_records: pipe.map(PipeReader::from) });
+                    let settings = settings::decode_ended(&bytes).map_err(invalid)?;
+                    return Ok(Handover { clients, scripts, final_offset, settings, system_records: pipe.map(PipeReader::from) });
                 }
                 _ => {}
             }

@@ -16,6 +16,7 @@ mod force_recover;
 mod gateway_process;
 mod healthcheck;
 mod hot_restart;
+mod import_expiry;
 mod reload;
 mod sd_notify;
 mod sql_process;
@@ -24,6 +25,7 @@ mod timeline;
 use base::slot_map::CoreId;
 use clap::{CommandFactory, Parser, Subcommand};
 use config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
+use config::baseline::SettingsBaseline;
 use config::settings::extended::DISK_LIMIT;
 use config::settings::{Settings, addresses};
 use daemon::Daemon;
@@ -249,7 +251,7 @@ fn parse_command_line() -> Program {
 
 /// Loads the configuration, sets up the process and serves.
 fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
-    let LoadedConfig { config, sources, warnings } = match args.load() {
+    let LoadedConfig { mut config, sources, warnings } = match args.load() {
         Ok(loaded) => loaded,
         Err(error) => return complain(EXIT_USAGE, &error),
     };
@@ -266,12 +268,15 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
     if !take_over && let Err(why) = data_directory::prepare(&config, &sources) {
         return complain(EXIT_FAILED, &why);
     }
+    // This may lower `maxclients`, which is not a run-time change. A hot restart also needs a descriptor for each transferred client.
+    fit_descriptors(&mut config.settings);
+    let baseline = SettingsBaseline::new(args.clone(), &sources, &config.settings);
     let reloader = Reloader::new(args, sources, &config.settings);
-    serve(config, take_over, &daemon, reloader)
+    serve(config, take_over, &daemon, reloader, baseline)
 }
 
 /// Runs the server from startup to shutdown.
-fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloader) -> ExitCode {
+fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloader, baseline: SettingsBaseline) -> ExitCode {
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
@@ -283,7 +288,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
     let records = [("--audit-log", config.audit_log.clone()), ("--access-log", config.access_log.clone())];
     let started = if take_over {
-        hot_restart::start(config).map(|(server, predecessor)| (server, Some(predecessor)))
+        hot_restart::start(config, &baseline).map(|(server, predecessor)| (server, Some(predecessor)))
     } else {
         start(config).map(|server| (server, None)).map_err(|failure| failure.to_string())
     };
@@ -302,6 +307,8 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
             return complain(EXIT_USAGE, &format!("{flag}: cannot write {}: {error}", path.display()));
         }
     }
+    let carried = shared.settings_baseline.get_or_init(|| baseline).changes_in(&server.settings);
+    import_expiry::watch(&server);
     if let Err(error) = capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
@@ -329,8 +336,11 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     {
         tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
     }
-    let begin =
-        |(config, socket)| GatewayProcess::begin(config, socket, &server.settings, |name| reloader.source_of(name), predecessor.is_some());
+    let source_of = |name: &str| {
+        let is_carried = predecessor.is_some() && carried.iter().any(|change| change.name == name);
+        if is_carried { Some("runtime".to_owned()) } else { reloader.source_of(name) }
+    };
+    let begin = |(config, socket)| GatewayProcess::begin(config, socket, &server.settings, source_of, predecessor.is_some());
     let gateway_process = gateway.as_ref().zip(server.settings.door.as_ref()).map(begin).transpose();
     let (gateway_process, listening) = match gateway_process {
         Ok(begun) => begun.unzip(),
@@ -353,7 +363,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         archiver.end(ended.is_ok());
     }
     if let (Ok(()), Some(successor)) = (&ended, shared.succession.heir()) {
-        return hot_restart::end(&shared, successor, gateway_process);
+        return hot_restart::end(&shared, &shared.settings.get(&settings), successor, gateway_process);
     }
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
@@ -487,7 +497,7 @@ pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Op
                     // Supports external log rotation.
                     daemon::reopen_log(&settings);
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
-                    match reloader.reload(&shared, socket) {
+                    match reloader.reload(&shared, &settings, socket) {
                         Ok(messages) if messages.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
                         Ok(messages) => messages.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),

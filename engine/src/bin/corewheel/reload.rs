@@ -1,19 +1,25 @@
 //! Configuration reload on `SIGHUP`.
 //!
 //! All changes are applied by one atomic `CONFIG SET`. Settings that the configuration does not mention keep their runtime values.
+//! So do those that decide which data survives, unless they were edited.
 
 use crate::admin_client::AdminClient;
 use config::args::{ConfigSources, LoadedConfig, ServerArgs};
+use config::baseline::SettingsBaseline;
 use config::gateway_socket::GatewaySocket;
 use config::redis_conf::directives::PROCESS;
 use config::settings::{ConfiguredPasswords, SETTINGS, Settings};
 use engine::shared_state::SharedState;
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::Arc;
 
 /// Aliases of `durability`, and settings whose value `CONFIG GET` does not reveal or the configuration does not determine.
 const NOT_COMPARED: &[&str] =
     &["appendfsync", "appendonly", "cluster-enabled", "encryption-reload", "io-threads", "masterauth", "requirepass"];
+
+/// The signal also rotates logs and certificates, which must not evict keys or turn off the WAL by undoing a `CONFIG SET`.
+const RELOADED_ONLY_IF_EDITED: &[&str] = &["durability", "maxmemory", "maxmemory-policy"];
 
 /// Reloads the configuration that the server was started with.
 pub(crate) struct Reloader {
@@ -38,7 +44,12 @@ impl Reloader {
     }
 
     /// Applies all changes or none. Returns one log message per change.
-    pub(crate) fn reload(&mut self, shared: &SharedState, socket: &GatewaySocket) -> Result<Vec<String>, Box<dyn Error>> {
+    pub(crate) fn reload(
+        &mut self,
+        shared: &SharedState,
+        initial: &Arc<Settings>,
+        socket: &GatewaySocket,
+    ) -> Result<Vec<String>, Box<dyn Error>> {
         let LoadedConfig { config, sources, .. } = self.args.load()?;
         let mut next = config.settings;
         crate::fit_descriptors(&mut next);
@@ -46,7 +57,8 @@ impl Reloader {
         let running = client.ask(&["GATEWAY", "CONFIG", "GET", "*"])?;
         let running = running.parts().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text())).collect();
         let mut changes = Changes::default();
-        changes.compare_settings(&running, &next, &sources);
+        let baseline = shared.settings_baseline.get().expect("it is set before signals are handled");
+        changes.compare_settings(&running, &next, &sources, baseline);
         changes.compare_passwords(&self.passwords, &next.said_passwords)?;
         for name in ["role", "user"].into_iter().filter(|name| sources.get(name) != self.at_startup.get(name)) {
             changes.messages.push(format!("{name}: changed definitions need a restart"));
@@ -64,6 +76,7 @@ impl Reloader {
         if sources.is_reloadable("namespaces") {
             shared.set_configured_namespaces(&next);
         }
+        baseline.refresh(&shared.settings.get(initial));
         self.passwords = next.said_passwords;
         Ok(changes.messages)
     }
@@ -77,7 +90,13 @@ struct Changes {
 }
 
 impl Changes {
-    fn compare_settings(&mut self, running: &BTreeMap<String, String>, next: &Settings, sources: &ConfigSources) {
+    fn compare_settings(
+        &mut self,
+        running: &BTreeMap<String, String>,
+        next: &Settings,
+        sources: &ConfigSources,
+        baseline: &SettingsBaseline,
+    ) {
         let settings = SETTINGS.iter().map(|setting| (setting.name, (setting.get)(next), setting.is_live()));
         let process = PROCESS.iter().filter_map(|name| Some((*name, next.value(name)?)));
         let startup_only = next.fixed.clone().into_iter().chain(process).map(|(name, value)| (name, value, false));
@@ -91,7 +110,10 @@ impl Changes {
             if !(is_changed || is_key_file || is_reset_by_save) {
                 continue;
             }
-            if name == "replicaof" {
+            if RELOADED_ONLY_IF_EDITED.contains(&name) && baseline.has_value(name, &wanted) {
+                self.messages
+                    .push(format!("{name}: keeping the run-time value '{current}', because the configured '{wanted}' was not edited"));
+            } else if name == "replicaof" {
                 self.messages.push(format!("{name}: changing '{current}' to '{wanted}' needs a restart or the REPLICAOF command"));
             } else if !is_live {
                 self.messages.push(format!("{name}: changing '{current}' to '{wanted}' needs a restart"));

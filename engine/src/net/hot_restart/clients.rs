@@ -64,6 +64,10 @@ impl<K: Kernel> Sessions<'_, K> {
                 conn.assign_user(user);
             }
             conn.token.clone_from(&client.token);
+            if client.importer {
+                conn.modes.set(Modes::IMPORTER, true);
+                self.cx.shared.importers.adopt();
+            }
             client.describe(&mut conn);
             conn.modes.set(Modes::UNCOUNTED, true);
             let id = conn.id;
@@ -125,6 +129,7 @@ impl<K: Kernel> Sessions<'_, K> {
             unix: conn.modes.has(Modes::UNIX),
             cluster_port: conn.modes.has(Modes::CLUSTER_PORT),
             readonly: conn.modes.has(Modes::READONLY),
+            importer: conn.modes.has(Modes::IMPORTER),
         })
     }
 }

@@ -207,6 +207,10 @@ const CLIENT: &[Row] = &[
         .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
         .says("(ON | OFF | SKIP)", "Turns replies on or off for this connection."),
+    Row::new("client|restore-expiry", 3, Engine)
+        .about("7.4.0", "O(1)")
+        .flags(ADMIN_ANY_STATE)
+        .says("(ON | OFF)", "Controls whether closing this connection restores the expiry times that an import has suspended."),
     Row::new("client|setinfo", 4, Engine)
         .about("7.2.0", "O(1)")
         .flags(NOSCRIPT_ANY_STATE)
