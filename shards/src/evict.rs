@@ -1,6 +1,7 @@
 //! Eviction when memory is short: the policies, and how much is evicted when.
 //!
-//! `access` tracks the use of records, `sample` chooses victims, `inbox` exempts undelivered messages, and `ledger` shares one limit between shards.
+//! `access` tracks the use of records, `sample` chooses victims, `inbox` exempts undelivered messages, and `ledger` shares one limit
+//! between shards.
 
 mod access;
 mod history;

@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn no_read_rejects_a_common_extra() {
         let extras = "_ _t _limit t ts v ver cb r rand random nonce nocache cachebuster cache_bust time timestamp date rev hash ref source \
-                      utm_source utm_medium utm_campaign gclid fbclid code mode lang locale pretty debug session request_id trace_id id 17000";
+                      utm_source utm_medium utm_campaign gclid fbclid code mode lang locale pretty debug session request_id \
+                      trace_id id 17000";
         let query: Vec<_> = extras.split(' ').map(|name| (name.to_owned(), "1".to_owned())).collect();
         let api = serde_json::to_value(described_routes().to_openapi()).unwrap();
         for (path, operations) in api["paths"].as_object().unwrap() {
