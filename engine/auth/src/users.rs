@@ -1,6 +1,7 @@
 //! A snapshot of all users and roles, and the ACL file format.
 
 mod databases;
+mod generations;
 mod records;
 
 pub use records::DEFAULT_USER_RECORD;
@@ -36,6 +37,8 @@ pub struct Users {
     users_created: u64,
     /// Tokens, users and namespaces that were removed, with sequence numbers.
     revoked: Arc<BTreeMap<TokenHash, u64>>,
+    /// The [generation](generations) of each name whose user was once deleted.
+    generations: Arc<BTreeMap<Box<[u8]>, u64>>,
     source: Arc<Source>,
 }
 
@@ -74,6 +77,7 @@ impl Users {
             owners: BTreeMap::new(),
             users_created: 1,
             revoked: Arc::default(),
+            generations: Arc::default(),
             source: Arc::default(),
         }
     }
@@ -295,7 +299,12 @@ impl Users {
     ) -> Result<Users, Vec<u8>> {
         let defaults = settings.user_defaults();
         let mut cleartext = Vec::new();
-        let mut users = Users { users_created: self.users_created, revoked: self.revoked.clone(), ..Users::new(settings) };
+        let mut users = Users {
+            users_created: self.users_created,
+            revoked: self.revoked.clone(),
+            generations: self.generations.clone(),
+            ..Users::new(settings)
+        };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
         // Parse roles first, because users refer to them.
         let (roles, lines): (Vec<_>, Vec<_>) =

@@ -187,7 +187,16 @@ impl<K: Kernel> CommandContext<'_, K> {
         respond: fn(T, &mut Reply<'_>),
     ) {
         let shared = self.shared();
-        match shared.settings.hold(self.settings(), |settings| shared.access.change(settings, |users| change(users, settings))) {
+        let has_generations = shared.feature_level() >= FeatureLevel::V6;
+        let apply = |users: &mut Users, settings: &Settings| -> Result<T, Vec<u8>> {
+            let before = users.clone();
+            let result = change(users, settings)?;
+            if has_generations {
+                users.advance_generations(&before);
+            }
+            Ok(result)
+        };
+        match shared.settings.hold(self.settings(), |settings| shared.access.change(settings, |users| apply(users, settings))) {
             Ok(result) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| respond(result, reply)))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }

@@ -4,7 +4,7 @@ use super::CommandContext;
 use super::gateway::NOT_THE_GATEWAY;
 use crate::net::connection::Modes;
 use auth::audit::cut;
-use auth::{User, is_jwt, read_token};
+use auth::{User, Users, is_jwt, read_token};
 use base::request::Request;
 use config::durability::Level;
 use netio::Kernel;
@@ -18,7 +18,8 @@ use shards::{Db, Slot};
 /// - `SNAPSHOTSONLY` returns whether a restart finds each store as of another moment, because there are snapshots but no WAL.
 /// - `LOCATE store` returns the name of this group, the core that owns the store, the group's number and the query worker's token.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
-/// - `USERS` lists those who may use SQL.
+/// - `USERS` lists those who may use SQL. `USERS GENERATIONS` pairs each with its generation.
+/// - `GENERATION name` returns a number that rises whenever a user with that name is deleted.
 /// - `SCRAM user` returns the SCRAM verifier that the user was given last, or null.
 /// - `REVOKED user secret` returns whether a session's secret is a token that is no longer valid.
 /// - `MAYDROP user` returns whether the user's ACL allows dropping a database.
@@ -60,15 +61,22 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             describe(&user, args, &mut reply);
             reply.integer(expiry_s.try_into().unwrap_or(0));
         }
+        (b"USERS" | b"GENERATION" | b"SCRAM", _) if !ctx.knows_users() => reply.error("LOADING Corewheel is loading the dataset in memory"),
         (b"USERS", 3) => {
-            if !ctx.knows_users() {
-                return reply.error("LOADING Corewheel is loading the dataset in memory");
-            }
-            let users: Vec<_> = ctx.users().iter().filter(|user| user.is_on && may_run(user, b"sql.get", args)).collect();
+            let users = sql_users(ctx.users(), args);
             reply.array(users.len());
             users.into_iter().for_each(|user| describe(user, args, &mut reply));
         }
-        (b"SCRAM", 4) if !ctx.knows_users() => reply.error("LOADING Corewheel is loading the dataset in memory"),
+        (b"USERS", 4) if args.get(3) == b"GENERATIONS" => {
+            let users = sql_users(ctx.users(), args);
+            reply.array(users.len());
+            for user in users {
+                reply.array(2);
+                describe(user, args, &mut reply);
+                reply.integer(ctx.users().generation(&user.name) as i64);
+            }
+        }
+        (b"GENERATION", 4) => reply.integer(ctx.users().generation(args.get(3)) as i64),
         (b"SCRAM", 4) => match ctx.users().get(args.get(3)).and_then(|user| user.passwords.keys().filter(|kept| kept.is_scram()).last()) {
             Some(verifier) => reply.bulk(verifier.text().as_bytes()),
             None => reply.null(),
@@ -104,6 +112,10 @@ fn is_token_revoked<K: Kernel>(ctx: &CommandContext<'_, K>, user: &[u8], secret:
     }
     let by_jwt = || ctx.shared().access.verifier.verify_token(ctx.settings().jwt.trust(secret)?, secret, now_s);
     users.by_token(secret, now_s).or_else(by_jwt).is_none_or(|proven| *proven.user != *user)
+}
+
+fn sql_users<'a>(users: &'a Users, args: Args<'_>) -> Vec<&'a User> {
+    users.iter().map(|user| &**user).filter(|user| user.is_on && may_run(user, b"sql.get", args)).collect()
 }
 
 /// Writes `[name, is superuser, may write]`.

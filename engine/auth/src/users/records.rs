@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub(super) const USER: &[u8] = b"user/";
 pub(super) const ROLE: &[u8] = b"role/";
 const REVOKED: &[u8] = b"revoked/";
+const GENERATION: &[u8] = b"user-generation/";
 
 /// The name of the default user's record.
 pub const DEFAULT_USER_RECORD: &[u8] = b"user/default";
@@ -77,6 +78,11 @@ impl Users {
         for (hash, sequence) in self.revoked.iter().filter(|(hash, at)| except.and_then(|other| other.revoked.get(*hash)) != Some(*at)) {
             records.insert([REVOKED, Password::Sha256(*hash).text().as_bytes()].concat(), sequence.to_string().into_bytes());
         }
+        for (name, generation) in self.generations.iter() {
+            if except.is_none_or(|other| other.generation(name) != *generation) {
+                records.insert([GENERATION, name].concat(), generation.to_string().into_bytes());
+            }
+        }
         records
     }
 
@@ -111,6 +117,10 @@ impl Users {
                 RuleError::Rule(_, why) => why,
                 RuleError::Open(_) => SYNTAX,
             });
+        }
+        if let Some(name) = name.strip_prefix(GENERATION) {
+            Arc::make_mut(&mut self.generations).insert(name.into(), shards::number::parse_u64(value).ok_or(SYNTAX)?);
+            return Ok(());
         }
         let Some(Password::Sha256(hash)) = name.strip_prefix(REVOKED).and_then(Password::parse) else {
             return Err("unknown record type; use a newer release");

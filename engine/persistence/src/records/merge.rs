@@ -95,6 +95,7 @@ pub fn users(
     if previous.acl.contains_key(DEFAULT_USER_RECORD) {
         stored.entry(DEFAULT_USER_RECORD.to_vec()).or_insert_with(Users::initial_default_definition);
     }
+    let unedited = stored.clone();
     apply_edits(&mut stored, &previous.acl, &current.acl, |name, before, now| configured.is_same_definition(name, before, now));
     let previous_hash = previous.sources.get(REQUIREPASS).and_then(|text| Password::parse(text));
     let password = settings.password.as_ref().filter(|_| !configured.default_user().needs_no_password);
@@ -105,6 +106,8 @@ pub fn users(
         stored.remove(DEFAULT_USER_RECORD);
     }
     let mut users = configured.with_records(&stored).map_err(|(name, why)| SystemRecordError::Invalid(name, why.to_owned()))?;
+    // Only a standalone server applies edits, and it is always at the latest feature level.
+    users.advance_generations_since(&unedited);
     if let Some(password) = password.filter(|_| is_new_password || users.default_user().needs_no_password) {
         if !is_new_password {
             tracing::warn!("the default user was stored with nopass, but requirepass is configured and applies again");

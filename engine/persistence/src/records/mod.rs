@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
 //! | `revoked/HASH` | Sequence number of the revocation of a token, user or namespace |
+//! | `user-generation/NAME` | From feature level 6, the sequence number of the last deletion of a user with that name |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `index/alias/NUMBER/NAME` | The name of the index that this alias stands for |
