@@ -60,6 +60,9 @@ select point '(1,2'; select point '1'; select point '(1,2,3)'; select point '(1e
 select p + q, p - q, p * q, p / q, p <-> q, p <> q, p ?- q, p[0], p[1], p[2], p::box, box(p, q), to_json(p) from (values (point(1.1, 2), point(-3, 0.7))) v (p, q);
 select a # b, a # box '9,9,8,8', bound_box(a, b), area(a), width(a), height(a), center(a), @@ a, a::point, a[0], a[1], a = b, a < b, a <-> b, a + point(1, 1),
  a * point(0, 1), a <-> point(9, 7), point(1, 1) <-> a from (values (box '0,0,4,2', box '1,1,3,5')) v (a, b);
+select area(box '1e200,1e200,0,0'); select area(box '1e-200,1e-200,0,0'); select area(box 'inf,1,0,0'); select width(box '1e308,1,-1e308,0');
+select center(box '1.7e308,1,1.6e308,0'); select box '1e200,1e200,0,0' = box '1e300,1e200,0,0'; select point(1e308, 0) <-> point(-1e308, 0);
+select point(1.7e308, 1.7e308) <-> point(0, 0); select point(1e200, 1e200) <-> point(0, 0), point 'inf,1' <-> point(0, 0);
 select point(1, 1) / point(0, 0); select point(1e308, 0) * point(10, 0); select point(1, 1) = point(1, 1); select p from t order by p; select distinct b from t;
 CREATE TABLE moments (t timestamp PRIMARY KEY, d date, z timestamptz) PARTITION BY RANGE (t); CREATE INDEX ON moments (d);
 CREATE TABLE early PARTITION OF moments FOR VALUES FROM (MINVALUE) TO ('2011-12-31'); CREATE TABLE late PARTITION OF moments DEFAULT;

@@ -149,7 +149,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         (Datum::Bytea(_), Type::Cidr) if from == Type::Inet => Network::of(&value)?.masked().into(),
         (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => Network::of(&value)?.format(Type::Cidr).into(),
         (_, Type::Box) if from == Type::Point => Rectangle::of(&value).to_datum(to),
-        (_, Type::Point) if from == Type::Box => point(Rectangle::of(&value).center()),
+        (_, Type::Point) if from == Type::Box => point(Rectangle::of(&value).center()?),
         (Datum::Record(fields), Type::User(_)) if from.is_row() => cast_row(fields, to, env)?,
         (_, Type::Array(element)) if let Some(source) = from.element() => {
             let items = value.map_items(|item| cast(item.clone(), source, *element, env))?;

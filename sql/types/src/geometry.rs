@@ -1,5 +1,6 @@
 //! `point` and `box`. A point is stored as the array `[x, y]`, and a box as its upper right corner followed by its lower left one.
 
+use crate::error::ensure;
 use crate::text::{format_float, invalid_input, parse_float};
 use crate::{Datum, Result, Type};
 
@@ -28,16 +29,19 @@ impl Rectangle {
         Self { low: last.unwrap_or_default(), high: first.unwrap_or_default() }
     }
 
-    pub(crate) fn center(self) -> Point {
-        [0, 1].map(|axis| (self.low[axis] + self.high[axis]) / 2.0)
+    pub(crate) fn center(self) -> Result<Point> {
+        Ok([sum(self.low[0], self.high[0])? / 2.0, sum(self.low[1], self.high[1])? / 2.0])
     }
 
-    pub(crate) fn extent(self, axis: usize) -> f64 {
-        self.high[axis] - self.low[axis]
+    pub(crate) fn extent(self, axis: usize) -> Result<f64> {
+        sum(self.high[axis], -self.low[axis])
     }
 
-    pub(crate) fn area(self) -> f64 {
-        self.extent(0) * self.extent(1)
+    pub(crate) fn area(self) -> Result<f64> {
+        let sides = [self.extent(0)?, self.extent(1)?];
+        let area = sides[0] * sides[1];
+        ensure!(area != 0.0 || sides.contains(&0.0), NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow");
+        check_overflow(area, sides)
     }
 
     /// As a point, it is the upper right corner.
@@ -45,6 +49,18 @@ impl Rectangle {
         let corners = [self.high, self.low];
         Datum::Array(corners[..if ty == Type::Point { 1 } else { 2 }].as_flattened().iter().copied().map(Datum::Float).collect())
     }
+}
+
+/// Fails if the sum overflows.
+pub(crate) fn sum(a: f64, b: f64) -> Result<f64> {
+    check_overflow(a + b, [a, b])
+}
+
+/// Rejects an infinite result that its operands do not explain.
+pub(crate) fn check_overflow(result: f64, operands: [f64; 2]) -> Result<f64> {
+    let is_explained = operands.iter().any(|operand| operand.is_infinite());
+    ensure!(is_explained || !result.is_infinite(), NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
+    Ok(result)
 }
 
 pub(crate) fn point(point: Point) -> Datum {

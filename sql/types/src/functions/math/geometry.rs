@@ -2,19 +2,19 @@
 
 use super::{Call, Registry};
 use crate::error::ensure;
-use crate::geometry::{EPSILON, Point, Rectangle, point};
+use crate::geometry::{EPSILON, Point, Rectangle, check_overflow, point, sum};
 use crate::{Datum, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("point(float8, float8) point", |c| Ok(point([c.float(0)?, c.float(1)?])));
-    r.scalar("point center @@(box) point", |c| Ok(point(arg(c, 0).center())));
+    r.scalar("point center @@(box) point", |c| Ok(point(arg(c, 0).center()?)));
     r.scalar("box(point, point?) box", |c| Ok(Rectangle::new(arg(c, 0).low, arg(c, c.args.len() - 1).low).to_datum(Type::Box)));
     r.scalar("array_subscript(point, int4) float8; array_subscript(box, int4) point", |c| {
         let (Rectangle { low, high }, position) = (arg(c, 0), usize::try_from(c.int(1)?).ok().filter(|position| *position < 2));
         Ok(position.map(|position| if c.ty(0) == Type::Box { point([high, low][position]) } else { low[position].into() }).into())
     });
-    r.scalar("area(box) float8", |c| Ok(arg(c, 0).area().into()));
-    r.scalar("width height(box) float8", |c| Ok(arg(c, 0).extent(usize::from(c.function.name == "height")).into()));
+    r.scalar("area(box) float8", |c| Ok(arg(c, 0).area()?.into()));
+    r.scalar("width height(box) float8", |c| Ok(arg(c, 0).extent(usize::from(c.function.name == "height"))?.into()));
     r.scalar("bound_box(box, box) box", |c| {
         let (a, b) = (arg(c, 0), arg(c, 1));
         Ok(Rectangle { low: Rectangle::new(a.low, b.low).low, high: Rectangle::new(a.high, b.high).high }.to_datum(Type::Box))
@@ -28,7 +28,7 @@ pub(super) fn register(r: &mut Registry) {
         let (own, other) = (arg(c, 0), arg(c, 1).low);
         Ok(Rectangle::new(transform(c, own.high, other)?, transform(c, own.low, other)?).to_datum(c.ret()))
     });
-    r.scalar("<->(T, point) float8 for point box; <->(T, box) float8 for point box", |c| Ok(distance(c).into()));
+    r.scalar("<->(T, point) float8 for point box; <->(T, box) float8 for point box", |c| Ok(distance(c)?.into()));
     register_tests(r);
 }
 
@@ -57,7 +57,7 @@ fn register_tests(r: &mut Registry) {
         Ok(is_near(arg(c, 0).low[axis], arg(c, 1).low[axis]).into())
     });
     r.scalar("= < <= > >=(box, box) bool", |c| {
-        let (a, b) = (arg(c, 0).area(), arg(c, 1).area());
+        let (a, b) = (arg(c, 0).area()?, arg(c, 1).area()?);
         Ok(Datum::Bool(match c.function.name {
             "=" => is_near(a, b),
             "<" => a + EPSILON < b,
@@ -87,17 +87,19 @@ fn overlap(a: Rectangle, b: Rectangle) -> bool {
 }
 
 /// Between the centers of two boxes, and otherwise between the nearest points.
-fn distance(c: &Call) -> f64 {
+fn distance(c: &Call) -> Result<f64> {
     let (a, b) = (arg(c, 0), arg(c, 1));
-    let [x, y] = [0, 1].map(|axis| match (c.ty(0), c.ty(1)) {
-        (Type::Box, Type::Box) => a.center()[axis] - b.center()[axis],
-        _ if a.high[axis] < b.low[axis] => b.low[axis] - a.high[axis],
-        _ if a.low[axis] <= b.high[axis] && c.ty(0) != c.ty(1) => 0.0,
-        _ => a.low[axis] - b.high[axis],
-    });
+    let gap = |axis: usize| match (c.ty(0), c.ty(1)) {
+        (Type::Box, Type::Box) => sum(a.center()?[axis], -b.center()?[axis]),
+        _ if a.high[axis] < b.low[axis] => sum(b.low[axis], -a.high[axis]),
+        _ if a.low[axis] <= b.high[axis] && c.ty(0) != c.ty(1) => Ok(0.0),
+        _ => sum(a.low[axis], -b.high[axis]),
+    };
+    let [x, y] = [gap(0)?, gap(1)?];
     // Scaling by the longer side rounds as PostgreSQL does, which `f64::hypot` does not.
     let (long, short) = (x.abs().max(y.abs()), x.abs().min(y.abs()));
-    if short == 0.0 || !(x + y).is_finite() { x.hypot(y) } else { long * (1.0 + (short / long) * (short / long)).sqrt() }
+    let length = if short == 0.0 || !(x + y).is_finite() { x.hypot(y) } else { long * (1.0 + (short / long) * (short / long)).sqrt() };
+    check_overflow(length, [x, y])
 }
 
 /// Points multiply and divide as complex numbers.
