@@ -105,6 +105,67 @@ class Access(unittest.TestCase):
             wait_for(text, lambda: text.lower() in log.read_text().lower())  # noqa: B023 - called within the iteration
         self.assertNotIn("hidden", log.read_text())
 
+    def test_a_new_user_gets_nothing_from_a_deleted_one(self) -> None:
+        server = self.enterContext(SqlServer())
+        engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect())
+
+        def recreate(name: str, role: str = "read-write") -> None:
+            engine.call("ACL", "DELUSER", name)
+            engine.call("ACL", "SETUSER", name, "on", ">pw", f"role={role}", "+sql.destroy")
+
+        def run(sql: str, user: str = "app", dbname: str = "postgres") -> Any:
+            with server.connect(user=user, password="pw", dbname=dbname) as connection:
+                return outcome(connection, sql)
+
+        admin.execute("""CREATE USER app PASSWORD 'pw'; CREATE ROLE staff; GRANT staff TO app; CREATE SCHEMA own AUTHORIZATION app;
+            CREATE TABLE granted AS SELECT 1 AS k; GRANT SELECT ON granted TO app; CREATE TABLE shared (); GRANT SELECT ON shared TO staff;
+            CREATE TABLE secret (); CREATE TABLE rows AS SELECT 1; GRANT SELECT ON rows TO PUBLIC;
+            ALTER TABLE rows ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON rows TO app USING (true);
+            ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO app""")
+        admin.execute("CREATE DATABASE shop OWNER app")
+        old = self.enterContext(contextlib.closing(server.connect(user="app", password="pw")))
+        old.execute("CREATE VIEW own.allowed AS TABLE granted; CREATE VIEW own.denied AS TABLE secret")
+        recreate("app")
+        admin.execute("CREATE TABLE later ()")
+        for sql in ("TABLE granted", "TABLE shared", "TABLE later", "TABLE own.allowed", "DROP SCHEMA own CASCADE", "DROP DATABASE shop"):
+            self.assertEqual(run(sql), "42501", sql)
+        self.assertIn(b"C57P01", wait_for("the session to end", lambda: os.read(old.fileno(), 1000)))
+        self.assertEqual((run("TABLE rows"), run("CREATE TABLE t ()", dbname="shop")), ([], "42501"))
+        self.assertEqual(outcome(admin, "TABLE own.allowed"), [(1,)])
+        owners = """SELECT nspowner::regrole::text, datdba::regrole::text FROM pg_namespace, pg_database
+            WHERE nspname = 'own' AND datname = 'shop'"""
+        self.assertEqual(outcome(admin, owners), [('"app (deleted)"',) * 2])
+
+        # Each other way to use the name first.
+        for first_use, expected in [
+            ("GRANT SELECT ON shared TO app", "GRANT"),
+            ("SET ROLE app; TABLE granted", "42501"),
+            ("DO $$BEGIN GRANT SELECT ON shared TO app; END$$", "DO"),
+        ]:
+            admin.execute("GRANT SELECT ON granted TO app")
+            recreate("app", "read-only")
+            self.assertEqual(outcome(admin, first_use), expected)
+            self.assertEqual((run("TABLE granted"), run("TABLE shared")), ("42501", "42501" if expected == "42501" else []))
+        engine.call("ACL", "DELUSER", "app")
+        admin.execute("CREATE USER app PASSWORD 'pw'; GRANT SELECT ON granted TO app")
+        admin.execute("CREATE DATABASE second OWNER app")
+        self.assertEqual((run("TABLE shared"), run("CREATE TABLE t ()", dbname="second")), ("42501", "CREATE TABLE"))
+
+        # The views of a deleted user do not become a superuser's.
+        engine.call("ACL", "SETUSER", "boss", "on", ">pw", "role=read-write")
+        admin.execute("ALTER VIEW own.denied OWNER TO boss")
+        recreate("boss", "admin")
+        admin.execute("TABLE pg_roles")
+        self.assertEqual(outcome(admin, "TABLE own.denied"), "42501")
+        self.assertEqual(outcome(admin, "SELECT has_table_privilege('boss', 'secret', 'SELECT')"), [(True,)])
+
+        admin.execute("GRANT SELECT ON shared TO boss")
+        recreate("boss")
+        server.restart()
+        self.assertEqual((run("TABLE shared", "boss"), run("TABLE granted")), ("42501", [(1,)]))
+        self.enterContext(server.connect()).execute('GRANT "app (deleted)" TO app')
+        self.assertEqual(run("DROP SCHEMA own CASCADE"), "DROP SCHEMA")
+
     def test_revoked_tokens_and_dangerous_statements(self) -> None:
         server = self.enterContext(SqlServer())
         engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect())

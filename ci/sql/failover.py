@@ -146,6 +146,20 @@ class Failover(unittest.TestCase):
             ):
                 writer.execute(change)
                 self.assertEqual(outcome(reader, "TABLE t"), expected)
+            self.check_dropping_a_database(writer, endpoints[1])
+
+    def check_dropping_a_database(self, admin: Connection, other_node: Endpoint) -> None:
+        admin.execute("CREATE DATABASE shop")
+        with contextlib.closing(other_node.connect(dbname="shop")) as session:
+            session.execute("CREATE TABLE t (k int)")
+            self.assertEqual(outcome(admin, "DROP DATABASE shop"), "55006")
+            session.execute("BEGIN; INSERT INTO t VALUES (1)")
+            admin.execute("DROP DATABASE shop WITH (FORCE)")
+            admin.execute("CREATE DATABASE shop")
+            self.assertIn(b"C57P01", wait_for("the session to end", lambda: os.read(session.fileno(), 1000)))
+        with other_node.connect(dbname="shop") as session:
+            self.assertEqual(outcome(session, "TABLE t"), "42P01")
+        self.assertEqual(outcome(admin, "DROP DATABASE shop"), "DROP DATABASE")
 
     def test_a_large_commit_is_atomic(self) -> None:
         rows = 10_000 if QUICK else 100_000

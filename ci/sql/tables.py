@@ -255,6 +255,10 @@ class Tables(unittest.TestCase):
 
 def record(archive: str) -> None:
     with SqlServer() as server:
+        # The second user with this name has a generation to store.
+        add_user(server)
+        with server.engine.client() as engine:
+            engine.call("ACL", "DELUSER", "ann")
         add_user(server)
         contents = f"{FIXTURE}/contents{FORMATS[Path(archive).name.removeprefix('v').removesuffix('.tar.xz')]}.sql"
         server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", contents)

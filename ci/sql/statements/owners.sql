@@ -30,3 +30,14 @@ create table indexed (n int); insert into indexed values (1); alter table indexe
 create function only_ann(n int) returns int immutable language plpgsql as $$ begin assert current_user = 'ann'\; return n\; end $$;
 create index on indexed (only_ann(n)); create index concurrently on indexed (only_ann(-n)); reindex table indexed;
 begin; create index on indexed (n) where only_ann(n) > 0; select current_user = session_user; commit;
+alter table indexed add primary key (n); alter table indexed add r float8 default random(); alter table indexed drop constraint indexed_pkey;
+alter table indexed alter r type int using 0; alter table indexed add exclude (only_ann(n) with =); select current_user = session_user;
+-- A rewrite evaluates only what the statement changes, and that as the current role.
+create domain anns as int check (only_ann(value) > 0); create function twice(n int) returns int immutable language sql as 'select 2 * n';
+create table copied (k int, d anns, c int check (only_ann(c) > 0), g int generated always as (only_ann(k)) stored, t int generated always as (twice(k)) stored);
+alter table copied owner to ann;
+ann: insert into copied values (1, 1, 1);
+create or replace function twice(n int) returns int immutable language sql as 'select 3 * n';
+alter table copied add primary key (k); alter table copied alter d set not null; alter table copied add u int generated always as (twice(k)) stored; table copied;
+alter table copied add v int generated always as (only_ann(k)) stored; alter table copied alter c type smallint; alter table copied add w anns default 1;
+alter table copied alter t type text; table copied;

@@ -305,6 +305,17 @@ impl Catalog {
         &self.database
     }
 
+    /// The role that owns the database. It differs from the first owner if that user was deleted and the name used again.
+    #[doc(hidden)]
+    pub fn database_owner(&self) -> &str {
+        self.objects.database().map_or(&self.database.owner, |object| &object.owner)
+    }
+
+    /// Whether any definition names a role.
+    pub(crate) fn mentions_role(&self, name: &str) -> bool {
+        self.database_owner() == name || self.objects.role(name).is_some() || self.find(&Property::Role(name.to_owned())).next().is_some()
+    }
+
     /// The user schemas, by name.
     pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
         self.schemas_from("")

@@ -135,7 +135,14 @@ impl Context {
 
     /// The server's databases.
     pub async fn databases(&self) -> Result<Vec<Database>> {
-        self.session().instance.databases().await
+        let mut databases = self.session().instance.databases().await?;
+        // Only the catalog knows the number in the name of the role that has replaced a deleted owner.
+        if let Some(own) = databases.iter_mut().find(|database| database.oid == self.catalog().database().oid)
+            && self.catalog().database_owner() != self.catalog().database().owner
+        {
+            self.catalog().database_owner().clone_into(&mut own.owner);
+        }
+        Ok(databases)
     }
 
     /// The server's users.

@@ -3,31 +3,36 @@
 //! Each database is one store, named after its OID. The store `databases` maps names to records; `postgres` always exists and has none.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use sql_planner::Query;
 use sql_planner::schema::{Database, Oid, Table};
-use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User};
+use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User, View};
 use sql_types::{Datum, MemoryPool, Result};
 
+use crate::database_lock::{DatabaseLock, exclude_sessions};
 use crate::notifications::Listeners;
 use crate::routines::wasm::PendingMetrics;
 use crate::scope::SessionState;
 use crate::statistics::Samples;
 use crate::usage::{Advisor, Statements};
-use crate::{Catalog, Context, PlanNode, PlanReport, RowStream, layout, leave_io_thread, lock};
+use crate::{Catalog, Context, PlanNode, PlanReport, RowStream, ddl, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
-const DEFAULT_DATABASE_OID: Oid = 5;
+pub(crate) const DEFAULT_DATABASE_OID: Oid = 5;
 const FIRST_USER_OID: i64 = 16384;
 const DATABASES_MAX: usize = 1024;
 /// How many databases without a session keep their catalog, so that a short connection does not load all of it.
 const IDLE_CATALOGS_MAX: usize = 16;
 /// How long `DROP DATABASE` waits for sessions that are disconnecting.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for the sessions that `FORCE` ends. That covers the lease of a node that has disappeared.
+const TERMINATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs the queries that involve more than one table scan, and provides the system catalogs.
 #[async_trait]
@@ -96,6 +101,24 @@ pub(crate) struct OpenDatabase {
     /// The newest committed catalog that a session has loaded.
     pub(crate) catalog: Arc<Mutex<Arc<Catalog>>>,
     pub(crate) listeners: Listeners,
+    pub(crate) lock: tokio::sync::Mutex<Weak<DatabaseLock>>,
+}
+
+/// An entry in the list of databases.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    #[serde(flatten)]
+    database: Database,
+    /// The [generation](Storage::generation) of the owner's name, unless that is zero. It needs feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner_generation: Option<NonZeroU64>,
+}
+
+impl Record {
+    /// Whether no user with the owner's name was deleted since the database was created.
+    fn has_present_owner(&self, storage: &Storage) -> bool {
+        storage.generation(&self.database.owner) <= self.owner_generation.map_or(0, NonZeroU64::get)
+    }
 }
 
 struct KnownDatabase {
@@ -153,7 +176,7 @@ impl Instance {
         let known = all.iter().position(|known| known.oid == oid).map(|position| all.remove(position));
         let opened = known.as_ref().and_then(|known| known.open.upgrade()).unwrap_or_else(|| {
             let catalog = known.map_or_else(|| Arc::new(Mutex::new(Arc::new(Catalog::new(database)))), |known| known.catalog);
-            Arc::new(OpenDatabase { store: self.store(oid), catalog, listeners: Listeners::default() })
+            Arc::new(OpenDatabase { store: self.store(oid), catalog, listeners: Listeners::default(), lock: Default::default() })
         });
         let excess = all.iter().filter(|known| !known.is_open()).count().saturating_sub(IDLE_CATALOGS_MAX);
         all.extract_if(.., |known| !known.is_open()).take(excess).for_each(drop);
@@ -182,10 +205,27 @@ impl Instance {
     }
 
     async fn database(&self, name: &str) -> Result<Database> {
+        self.record(name).await?.map(|record| record.database).ok_or_else(|| unknown_database(name))
+    }
+
+    async fn record(&self, name: &str) -> Result<Option<Record>> {
         if name == DEFAULT_DATABASE {
-            return Ok(default_database());
+            return Ok(Some(Record { database: default_database(), owner_generation: None }));
         }
-        self.databases().await?.into_iter().find(|database| database.name == name).ok_or_else(|| unknown_database(name))
+        let transaction = self.directory();
+        let value = transaction.get(&[name_key(name)], View::Statement).await?.pop().flatten();
+        transaction.rollback().await;
+        value.map(|value| layout::decode_record(&value)).transpose()
+    }
+
+    /// False for a dropped database, even if another has its name.
+    pub(crate) async fn exists(&self, database: &Database) -> Result<bool> {
+        Ok(self.record(&database.name).await?.is_some_and(|record| record.database.oid == database.oid))
+    }
+
+    /// Whether the name of a database's first owner still stands for that user.
+    pub(crate) async fn has_present_owner(&self, database: &Database) -> Result<bool> {
+        Ok(self.record(&database.name).await?.is_some_and(|record| record.has_present_owner(&self.storage)))
     }
 
     pub(crate) async fn databases(&self) -> Result<Vec<Database>> {
@@ -193,8 +233,12 @@ impl Instance {
         let transaction = self.directory();
         let mut scan = transaction.scan(layout::range(layout::CATALOG), ScanOptions::default());
         while let Some(page) = scan.next_page().await? {
-            for (_, record) in page {
-                databases.push(layout::decode_record(&record)?);
+            for (_, value) in page {
+                let mut record: Record = layout::decode_record(&value)?;
+                if !record.has_present_owner(&self.storage) {
+                    record.database.owner = ddl::heir_name(&record.database.owner, 1);
+                }
+                databases.push(record.database);
             }
         }
         transaction.rollback().await;
@@ -205,35 +249,62 @@ impl Instance {
         let (transaction, key, existing) = self.lock_name(name).await?;
         ensure!(existing.is_none() && name != DEFAULT_DATABASE, DUPLICATE_DATABASE, "database \"{name}\" already exists");
         ensure!(self.databases().await?.len() < DATABASES_MAX, PROGRAM_LIMIT_EXCEEDED, "there can be at most {DATABASES_MAX} databases");
-        transaction.put(key, layout::encode_record(&Database { oid: next_oid(&transaction).await?, name: name.to_owned(), owner })?)?;
+        let owner_generation = NonZeroU64::new(self.storage.read_generation(&owner).await?);
+        let database = Database { oid: next_oid(&transaction).await?, name: name.to_owned(), owner };
+        transaction.put(key, layout::encode_record(&Record { database, owner_generation })?)?;
         transaction.commit().await
     }
 
-    pub(crate) async fn drop_database(&self, name: &str, user: &User, force: bool) -> Result<()> {
+    pub(crate) async fn drop_database(self: &Arc<Self>, name: &str, user: &User, force: bool) -> Result<()> {
         ensure!(name != DEFAULT_DATABASE, FEATURE_NOT_SUPPORTED, "dropping the database \"{name}\" is not supported");
         let (transaction, key, existing) = self.lock_name(name).await?;
-        let database: Database = layout::decode_record(&existing.ok_or_else(|| unknown_database(name))?)?;
-        ensure!(user.is_superuser || user.name == database.owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {name}");
+        let record: Record = layout::decode_record(&existing.ok_or_else(|| unknown_database(name))?)?;
+        let is_owner = user.name == record.database.owner && record.has_present_owner(&self.storage);
+        ensure!(user.is_superuser || is_owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {name}");
         let is_allowed = user.is_superuser || self.storage.may_drop_databases(&user.name).await?;
         ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied to drop database {name}: the ACL does not allow sql.destroy");
-        let started = tokio::time::Instant::now();
-        while !force && lock(&self.open).iter().any(|known| known.oid == database.oid && known.is_open()) {
-            ensure!(started.elapsed() < DISCONNECT_TIMEOUT, OBJECT_IN_USE, "database \"{name}\" is being accessed by other users");
-            tokio::time::sleep(DISCONNECT_TIMEOUT / 100).await;
+        let oid = record.database.oid;
+        if !force && !exclude_sessions(&transaction, oid, DISCONNECT_TIMEOUT).await? {
+            transaction.rollback().await;
+            bail!(OBJECT_IN_USE, "database \"{name}\" is being accessed by other users");
         }
         transaction.delete(key)?;
-        transaction.commit().await?;
-        lock(&self.open).retain(|known| known.oid != database.oid);
-        self.store(database.oid).destroy().await
+        // A cancellation must not leave the data of a database that is no longer listed.
+        let instance = self.clone();
+        let deletion = tokio::spawn(async move {
+            transaction.commit().await?;
+            instance.destroy(oid).await
+        });
+        deletion.await.map_err(sql_types::Error::internal)?
+    }
+
+    /// Deletes the data of a database that is no longer listed.
+    async fn destroy(&self, oid: Oid) -> Result<()> {
+        self.end_sessions(oid);
+        // Other nodes end theirs when they notice. If one does not in time, its sessions fail at their next request.
+        let waiter = self.directory();
+        _ = exclude_sessions(&waiter, oid, TERMINATION_TIMEOUT).await;
+        waiter.rollback().await;
+        lock(&self.open).retain(|known| known.oid != oid);
+        self.store(oid).destroy().await
+    }
+
+    /// Disconnects the sessions of this process from a dropped database.
+    pub(crate) fn end_sessions(&self, database: Oid) {
+        let sessions: Vec<_> = lock(&self.sessions).values().filter_map(Weak::upgrade).collect();
+        for session in sessions.iter().filter(|session| lock(&session.activity).database.0 == database) {
+            session.events.end("its database was dropped");
+            session.canceller.cancel();
+        }
     }
 
     async fn lock_name(&self, name: &str) -> Result<(Transaction, Bytes, Option<Bytes>)> {
-        let (transaction, key) = (self.directory(), Bytes::from(layout::key(layout::CATALOG, [&name.into()])));
+        let (transaction, key) = (self.directory(), name_key(name));
         let mut locked = transaction.lock_keys(std::slice::from_ref(&key), LockMode::Update, LockWait::Block).await?;
         Ok((transaction, key, locked.pop().and_then(|locked| locked.value)))
     }
 
-    fn directory(&self) -> Transaction {
+    pub(crate) fn directory(&self) -> Transaction {
         self.storage.database("databases").begin(Isolation::ReadCommitted)
     }
 
@@ -259,6 +330,10 @@ fn default_database() -> Database {
     Database { oid: DEFAULT_DATABASE_OID, name: DEFAULT_DATABASE.to_owned(), owner: "default".to_owned() }
 }
 
-fn unknown_database(name: &str) -> sql_types::Error {
+fn name_key(name: &str) -> Bytes {
+    layout::key(layout::CATALOG, [&name.into()]).into()
+}
+
+pub(crate) fn unknown_database(name: &str) -> sql_types::Error {
     error!(INVALID_CATALOG_NAME, "database \"{name}\" does not exist")
 }

@@ -30,8 +30,8 @@ pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// Has tables outside the home store.
 pub(crate) const DISTRIBUTED_FORMAT: u32 = 3;
-/// Has privileges that were revoked from an owner, and options of schemas, which hold them.
-pub(crate) const OWNER_PRIVILEGES_FORMAT: u32 = 4;
+/// Has privileges that were revoked from an owner, options of schemas, the attachments of partitions and the generations of roles.
+pub(crate) const FOURTH_FORMAT: u32 = 4;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
@@ -54,6 +54,8 @@ pub(crate) mod record {
     pub(crate) const STATISTICS: u8 = 3;
     /// Any other object. It is locked under `TABLE`.
     pub(crate) const OBJECT: u8 = 4;
+    /// Never stored. In the list of databases, each process that has sessions in one locks its key.
+    pub(crate) const SESSIONS: u8 = 0xfc;
     /// Never stored. A session locks the key of its temporary schema for as long as it lives.
     pub(crate) const TEMPORARY: u8 = 0xfd;
     /// Never stored.

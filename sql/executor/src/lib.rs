@@ -21,6 +21,7 @@ mod activity;
 mod advisory;
 mod catalog;
 mod context;
+mod database_lock;
 mod ddl;
 mod delegation;
 mod dml;
@@ -69,7 +70,7 @@ pub use crate::dml::CopyIn;
 #[doc(hidden)]
 pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, PlanReport, expr_text, sort_key_text};
 #[doc(hidden)]
-pub use crate::inheritance::{inherited_constraint, inherited_index};
+pub use crate::inheritance::{inherited_constraint, inherited_index, is_valid_index};
 pub use crate::instance::{Instance, Limits, QueryEngine};
 pub use crate::interrupt::Canceller;
 #[doc(hidden)]

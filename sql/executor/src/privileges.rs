@@ -36,7 +36,7 @@ impl Context {
     pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
         let objects = self.catalog().objects();
         let oid = objects.database().map_or(0, |object| object.oid);
-        self.holds(user, oid, &self.catalog().database().owner, objects.database_grants(), privilege)
+        self.holds(user, oid, self.catalog().database_owner(), objects.database_grants(), privilege)
     }
 
     pub(crate) fn require_database_privilege(&self, privilege: Privilege) -> Result<()> {

@@ -6,6 +6,7 @@ use sql_planner::schema::Table;
 use sql_types::Result;
 
 use crate::Context;
+use crate::context::restart;
 use crate::privileges::PUBLIC;
 use crate::settings::{Identity, Origin};
 use crate::syntax::Role;
@@ -45,11 +46,30 @@ impl Context {
     #[doc(hidden)]
     pub fn is_superuser_role(&self, name: &str) -> bool {
         let session = self.session();
-        if name == session.user.name {
+        let is_superuser = if name == session.user.name {
             session.user.is_superuser
         } else {
             session.instance.storage.known_user(name).is_some_and(|user| user.is_superuser)
+        };
+        // The views and functions of a deleted user must not run with the rights of the next.
+        is_superuser && !self.has_predecessor(name)
+    }
+
+    /// Whether what the catalog says of this name dates from before a user with it was deleted.
+    #[doc(hidden)]
+    pub fn has_predecessor(&self, name: &str) -> bool {
+        let generation = self.session().instance.storage.generation(name);
+        let recorded = || self.catalog().objects().role(name).and_then(|object| object.role()).map_or(0, |role| role.generation);
+        generation > 0 && generation > recorded()
+    }
+
+    /// Like [`Self::has_predecessor`], and asks the session to retire that predecessor.
+    fn meets_predecessor(&self, name: &str) -> bool {
+        let has_predecessor = self.has_predecessor(name);
+        if has_predecessor {
+            self.session().variables().predecessors.insert(name.to_owned());
         }
+        has_predecessor
     }
 
     pub(crate) fn acts_as(&self, role: &str) -> bool {
@@ -77,14 +97,19 @@ impl Context {
             || self.session().instance.storage.known_user(name).is_some()
     }
 
-    /// The name of an existing role.
+    /// The name of an existing role, for DDL to store. If the name has a predecessor, the statement runs again after retiring it.
     pub(crate) async fn role_name(&self, role: &Role) -> Result<String> {
+        let name = self.existing_role(role).await?;
+        if self.meets_predecessor(&name) { Err(restart()) } else { Ok(name) }
+    }
+
+    pub(crate) async fn existing_role(&self, role: &Role) -> Result<String> {
         let name = match role {
             Role::Named(name) => name,
             Role::Current => return Ok(self.user().to_owned()),
             Role::Session => return Ok(self.settings.identity.session.to_string()),
         };
-        if *name != self.session().user.name && self.catalog().objects().role(name).is_none() {
+        if *name != self.session().user.name {
             self.users().await?;
         }
         ensure!(self.role_exists(name), UNDEFINED_OBJECT, "role \"{name}\" does not exist");
@@ -121,6 +146,15 @@ impl Context {
         Ok(())
     }
 
+    /// Only a `SET` statement of the client recovers from this error. The login's predecessor was retired when it connected.
+    fn require_no_predecessor(&self, name: &str) -> Result<()> {
+        if name == self.session().user.name || !self.meets_predecessor(name) {
+            return Ok(());
+        }
+        let error = error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "role \"{name}\" still has the privileges of a deleted user with that name");
+        Err(error.with_hint("They are removed by SET ROLE outside a routine, or when the new user connects."))
+    }
+
     pub(crate) fn set_role(&self, name: Option<&str>, local: bool) -> Result<()> {
         self.require_own_identity()?;
         let session = &*self.settings.identity.session;
@@ -131,6 +165,7 @@ impl Context {
             INSUFFICIENT_PRIVILEGE,
             "permission denied to set role \"{name}\""
         );
+        self.require_no_predecessor(name)?;
         self.session().variables().settings.set_identity(self.identity_of(name), local)
     }
 
@@ -140,6 +175,7 @@ impl Context {
         let name = name.unwrap_or(&login.name);
         ensure!(self.role_exists(name), INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");
         ensure!(login.is_superuser || name == login.name, INSUFFICIENT_PRIVILEGE, "permission denied to set session authorization");
+        self.require_no_predecessor(name)?;
         self.session().variables().settings.set_identity(Identity { session: name.into(), ..self.identity_of(name) }, local)
     }
 }

@@ -78,6 +78,8 @@ pub(crate) struct Variables {
     pub(crate) writing: Vec<Oid>,
     /// The kinds of change that the transaction has made outside its database, which a rollback must report.
     pub(crate) lasting_changes: BTreeSet<&'static str>,
+    /// The names that the statement has used whose [predecessors](Context::has_predecessor) must be retired first.
+    pub(crate) predecessors: BTreeSet<String>,
 }
 
 /// The state of [`Variables`] to which a rollback returns.
@@ -111,11 +113,13 @@ impl Variables {
             transaction_id: None,
             writing,
             lasting_changes: BTreeSet::new(),
+            predecessors: BTreeSet::new(),
         }
     }
 
     pub(crate) fn start_statement(&mut self) {
         self.writing.clear();
+        self.predecessors.clear();
     }
 
     pub(crate) fn mark(&self) -> Mark {

@@ -194,6 +194,13 @@ pub struct Role {
     pub inherits: bool,
     pub can_login: bool,
     pub bypasses_row_security: bool,
+    /// The server's generation of the name, which rises when a user is deleted. What the catalog says of the name applies to this one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The properties of a relation that [`Table`] has no place for.
@@ -202,6 +209,10 @@ pub struct Role {
 pub struct RelationOptions {
     pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
     pub partition_of: Option<(Oid, PartitionBound)>,
+    /// For each index and foreign key of a partition's parent, the partition's own that is attached to it. A partition from before
+    /// feature level 6 has no such list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attachments: Option<BTreeMap<Oid, Oid>>,
     pub on_commit: Option<OnCommit>,
     pub has_row_security: bool,
     pub forces_row_security: bool,

@@ -35,6 +35,8 @@ pub(crate) struct Server {
 #[derive(Clone)]
 struct Entry {
     identity: Identity,
+    /// Differs for a new user with the same name.
+    generation: u64,
     /// The token that authenticated the session.
     token: Option<String>,
     cancel_key: i32,
@@ -99,12 +101,13 @@ impl Server {
                 && let Ok(users) = self.storage.users().await
             {
                 let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                for Entry { identity, token, canceller, revoked, .. } in entries {
+                for Entry { identity, generation, token, canceller, revoked, .. } in entries {
                     let is_revoked = match &token {
                         Some(token) => self.storage.is_token_revoked(&identity.user.name, token).await.unwrap_or(false),
                         None => false,
                     };
-                    if is_revoked || !users.contains(&identity.user) || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
+                    let is_same_user = users.contains(&identity.user) && self.storage.generation(&identity.user.name) == generation;
+                    if is_revoked || !is_same_user || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
                         revoked.cancel();
                         canceller.cancel();
                     }
@@ -135,11 +138,13 @@ impl Client {
         options: Vec<(String, String)>,
     ) -> Result<Client> {
         let (process_id, user) = (server.next_process_id.fetch_add(1, Relaxed) & i32::MAX, identity.user.name.clone());
+        let has_other_users = server.storage.users().await?.len() > 1;
+        let generation = server.storage.generation(&user);
         let login = Login { user: identity.user.clone(), database: database.clone(), process_id, options };
         let session = Session::connect(&server.instance, login).await?;
         session.set_client(peer);
         let too_many = |message| Err(Error::new(sqlstate::TOO_MANY_CONNECTIONS, message).with_hint("See --sql-max-connections."));
-        let needs_share = server.storage.users().await?.len() > 1 && server.clients().len() >= server.setup.connections_max / 2;
+        let needs_share = has_other_users && server.clients().len() >= server.setup.connections_max / 2;
         let (mut clients, total) = (server.clients(), server.setup.connections_max);
         if clients.len() >= total || clients.contains_key(&process_id) {
             return too_many("sorry, too many clients already".to_owned());
@@ -149,7 +154,10 @@ impl Client {
             return too_many(format!("too many connections for role \"{user}\"; the remaining ones are reserved for other roles"));
         }
         let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
-        clients.insert(process_id, Entry { identity, token: None, cancel_key, canceller: session.canceller(), revoked: revoked.clone() });
+        clients.insert(
+            process_id,
+            Entry { identity, generation, token: None, cancel_key, canceller: session.canceller(), revoked: revoked.clone() },
+        );
         Ok(Client { session, process_id, cancel_key, revoked, server: server.clone(), user, database, peer })
     }
 

@@ -15,6 +15,8 @@ use tokio::runtime::{Builder, Handle};
 
 /// The highest feature level that makes a difference to this process.
 pub(crate) const LATEST_LEVEL: u64 = 6;
+/// The error of release 0.2.0 for a `GATEWAY SQL` request that it lacks.
+const UNKNOWN_REQUEST: &str = "syntax error";
 
 /// A user of the server who may use SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +59,8 @@ struct Shared {
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
     users: Mutex<Arc<[User]>>,
+    /// The highest [generation](Storage::generation) that was seen of each name, unless that is zero.
+    generations: Mutex<BTreeMap<String, u64>>,
     /// Leases are renewed on their own thread, which long queries cannot starve.
     renewals: Handle,
 }
@@ -78,6 +82,7 @@ impl Storage {
             leader,
             databases: Mutex::default(),
             users: Mutex::default(),
+            generations: Mutex::default(),
             renewals,
         })))
     }
@@ -164,10 +169,62 @@ impl Storage {
 
     /// The users who may use SQL.
     pub async fn users(&self) -> Result<Vec<User>> {
-        let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;
-        let users: Vec<_> = reply.list()?.into_iter().map(parse_user).collect::<Result<_>>()?;
+        let users = match self.ask_for_generations(&["USERS", "GENERATIONS"]).await? {
+            Some(reply) => reply.list()?.into_iter().map(|entry| self.parse_listed_user(entry)).collect::<Result<Vec<_>>>()?,
+            None => {
+                let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;
+                reply.list()?.into_iter().map(parse_user).collect::<Result<_>>()?
+            }
+        };
         *lock(&self.0.users) = users.as_slice().into();
         Ok(users)
+    }
+
+    /// A number that rises whenever a user with this name is deleted, as [`Storage::users`] or [`Storage::read_generation`] last saw it.
+    #[doc(hidden)]
+    pub fn generation(&self, name: &str) -> u64 {
+        lock(&self.0.generations).get(name).copied().unwrap_or(0)
+    }
+
+    /// Asks for the generation of a name, which need not be that of an existing user.
+    #[doc(hidden)]
+    pub async fn read_generation(&self, name: &str) -> Result<u64> {
+        if let Some(reply) = self.ask_for_generations(&["GENERATION", name]).await? {
+            self.note_generation(name, reply.unsigned()?);
+        }
+        Ok(self.generation(name))
+    }
+
+    /// The known users whose name once belonged to a deleted user.
+    #[doc(hidden)]
+    pub fn recreated_users(&self) -> Vec<String> {
+        let users = lock(&self.0.users).clone();
+        let generations = lock(&self.0.generations);
+        users.iter().filter(|user| generations.contains_key(&user.name)).map(|user| user.name.clone()).collect()
+    }
+
+    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to say so.
+    async fn ask_for_generations(&self, words: &[&str]) -> Result<Option<Reply>> {
+        let request = Args::of(&["GATEWAY", "SQL"]).append(&Args::of(words)).request();
+        match self.0.leader.call(&[request], Delivery::Exclusive).await {
+            Err(error) if error.code == sqlstate::SYSTEM_ERROR && error.message == UNKNOWN_REQUEST => Ok(None),
+            reply => reply.map(Some),
+        }
+    }
+
+    fn parse_listed_user(&self, entry: Reply) -> Result<User> {
+        let [user, generation] = entry.fields()?;
+        let user = parse_user(user)?;
+        self.note_generation(&user.name, generation.unsigned()?);
+        Ok(user)
+    }
+
+    /// Concurrent requests can be answered in any order, so a generation never falls.
+    fn note_generation(&self, name: &str, generation: u64) {
+        let mut generations = lock(&self.0.generations);
+        if generation > generations.get(name).copied().unwrap_or(0) {
+            generations.insert(name.to_owned(), generation);
+        }
     }
 
     /// A user as the last call of [`Storage::users`] listed it.

@@ -100,6 +100,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         }
         "pg_get_triggerdef" => object.and_then(|trigger| triggers::definition(context, trigger, pretty)).into(),
         "pg_get_partkeydef" => table.and_then(|table| partitions::key_definition(context, table)).into(),
+        "pg_get_partition_constraintdef" => table.map(|table| partitions::constraint(context, table)).transpose()?.flatten().into(),
         "pg_partition_root" => objects.ancestors(oid).last().filter(|_| is_in_tree).into(),
         "pg_partition_ancestors" => array(objects.ancestors(oid).filter(|_| is_in_tree)),
         "pg_get_functiondef" if routine.is_some_and(|routine| matches!(routine.kind, RoutineKind::Aggregate(_))) => {
@@ -129,7 +130,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
             table.and_then(|table| Some(table.statistics.as_ref()?.bytes as i64)).into()
         }
         // Sizes come from `ANALYZE`, which does not measure indexes.
-        "pg_indexes_size" | "pg_get_partition_constraintdef" => Datum::Null,
+        "pg_indexes_size" => Datum::Null,
         // These describe objects that cannot be created, so every OID is unknown.
         "pg_get_ruledef" | "pg_get_statisticsobjdef" | "pg_get_statisticsobjdef_columns" | "pg_get_function_sqlbody" => Datum::Null,
         _ => return Err(unsupported(name)),

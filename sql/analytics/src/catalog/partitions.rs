@@ -1,9 +1,10 @@
 //! Catalogs of partitioned tables, and the SQL text of their keys and bounds.
 
 use sql_executor::{Context, Row, inherited_constraint, inherited_index};
+use sql_planner::definition::{Purpose, of_partition_bounds};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_planner::schema::{Constraint, Index, Oid, Table};
-use sql_types::{Datum, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::builtin::{self, BTREE};
 use super::relations::{key_column, key_expressions};
@@ -72,6 +73,12 @@ pub(super) fn key_definition(context: &Context, table: &Table) -> Option<String>
     let (strategy, keys) = context.catalog().objects().options(table.oid).partitioning.as_ref()?;
     let keys: Vec<_> = keys.iter().map(|key| definitions::key_value(context, table, key, false)).collect();
     Some(format!("{} ({})", strategy_name(*strategy), keys.join(", ")))
+}
+
+/// The condition that the rows of a partition meet.
+pub(super) fn constraint(context: &Context, table: &Table) -> Result<Option<String>> {
+    let stored = of_partition_bounds(table, context, Purpose::Display)?;
+    Ok(stored.map(|stored| definitions::sql(context, table, &stored, false)))
 }
 
 /// The `FOR VALUES` clause of a partition.

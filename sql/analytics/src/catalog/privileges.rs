@@ -168,6 +168,10 @@ pub(super) fn inquire(context: &Context, function: &str, args: &[Datum]) -> Resu
         role => names::role_argument(context, role)?,
     };
     let (Some(role), [target, column @ .., Datum::Text(list)]) = (role, &args[usize::from(has_role)..]) else { return Ok(None) };
+    // Until a new user first uses the database, everything under its name belongs to a deleted one.
+    let is_new = context.has_predecessor(&role);
+    let is_new_superuser = is_new && context.storage().known_user(&role).is_some_and(|user| user.is_superuser);
+    let role = if is_new { PUBLIC.to_owned() } else { role };
     let Some(held) = held(context, function, &role, target, column.first())? else { return Ok(None) };
     let mut holds_any = false;
     for name in list.split(',').map(str::trim) {
@@ -178,7 +182,7 @@ pub(super) fn inquire(context: &Context, function: &str, args: &[Datum]) -> Resu
         // There are no grant options, so only owners can pass a privilege on.
         holds_any |= if bare == lower { is_held } else { context.is_superuser_role(&role) || context.inherits(&role, &held.owner) };
     }
-    Ok(Some(holds_any))
+    Ok(Some(holds_any || is_new_superuser))
 }
 
 /// What a role may do with one object.
@@ -209,7 +213,7 @@ fn held(context: &Context, function: &str, role: &str, target: &Datum, column: O
             let holds =
                 |privilege| if is_own { context.has_database_privilege(role, privilege) } else { is_superuser || privilege != Create };
             let names = [("create", Create), ("connect", CONNECT), ("temp", TEMPORARY), ("temporary", TEMPORARY)];
-            Some(list(&database.owner, &names.map(|(name, privilege)| (name, holds(privilege)))))
+            Some(list(context.catalog().database_owner(), &names.map(|(name, privilege)| (name, holds(privilege)))))
         }
         "has_schema_privilege" => {
             let oid = oid(names::require_schema)?;

@@ -257,7 +257,7 @@ fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
         table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(oid) if oid == index.oid)),
         !options.exclusion.is_empty(),
         options.deferral.is_none(),
-        !options.is_invalid && covers_partitions(context, table, index),
+        sql_executor::is_valid_index(context.catalog(), table, index),
         array(all.iter().map(|key| key.column().map_or(0, ordinal))),
         array(keys().map(|(_, ty)| types::property(ty, "typcollation"))),
         array(keys().map(|(key, ty)| builtin::operator_class(method, key.operator_class.as_deref(), ty))),
@@ -275,11 +275,4 @@ fn sequences(_: &Context, table: &Table) -> Vec<Row> {
 pub(super) fn is_identity_sequence(context: &Context, table: &Table) -> bool {
     let owner = table.sequence().and_then(|sequence| sequence.owned_by);
     owner.and_then(|(owner, position)| context.catalog().table(owner)?.columns[position].identity).is_some()
-}
-
-/// An index made with `ON ONLY` is valid once every partition has it.
-fn covers_partitions(context: &Context, table: &Table, index: &Index) -> bool {
-    let catalog = context.catalog();
-    let mut partitions = catalog.family(table.oid).into_iter().skip(1).filter_map(|oid| catalog.table(oid));
-    partitions.all(|partition| sql_executor::inherited_index(catalog, table, index, partition).is_some())
 }

@@ -87,7 +87,7 @@ impl Catalog {
             (record::FORMAT, None) => {}
             (record::FORMAT, Some(value)) => {
                 let format: u32 = layout::decode_record(value)?;
-                let is_known = (layout::FIRST_FORMAT..=layout::OWNER_PRIVILEGES_FORMAT).contains(&format);
+                let is_known = (layout::FIRST_FORMAT..=layout::FOURTH_FORMAT).contains(&format);
                 ensure!(is_known, FEATURE_NOT_SUPPORTED, "SQL storage format {format} needs a newer corewheel-sql");
             }
             (record::SCHEMA, None) => self.remove_schema(oid),

@@ -72,17 +72,7 @@ impl Editor {
         for (_, action) in in_passes(actions, &table) {
             match (index, action) {
                 (None, _) => Box::pin(self.alter_family(table.oid, action, recurses)).await?,
-                (Some(index), Alteration::Partition(name, _)) => {
-                    let (partition, own) = self.owned(name, &[ObjectKind::Index])?;
-                    let copy = crate::inherited_index(&self.catalog(), &table, &table.indexes[index], &partition).map(|copy| copy.oid);
-                    let fits = self.parent(partition.oid) == Some(table.oid) && copy == own.map(|own| partition.indexes[own].oid);
-                    ensure!(
-                        fits,
-                        INVALID_OBJECT_DEFINITION,
-                        "cannot attach index \"{name}\" as a partition of index \"{}\"",
-                        table.indexes[index].name
-                    );
-                }
+                (Some(index), Alteration::Attach(name, _)) => self.attach_index(&table, &table.indexes[index], name).await?,
                 (Some(index), Alteration::Rename(new)) => self.rename_index(self.table(table.oid)?, table.indexes[index].oid, new).await?,
                 (Some(_), _) => bail!(WRONG_OBJECT_TYPE, "an index can only be renamed"),
             }
@@ -191,13 +181,16 @@ impl Editor {
             Alteration::AddConstraint(constraint) => self.add_constraint(oid, constraint).await?,
             Alteration::ViewOptions(_) => bail!(INVALID_PARAMETER_VALUE, "table \"{}\" cannot have the options of a view", table.name),
             Alteration::ConstraintTiming(name, deferral) => self.set_constraint_timing(&table, name, *deferral).await?,
-            Alteration::Partition(name, bound) => {
+            Alteration::Attach(name, bound) => {
+                let Some(bound) = bound else { bail!(WRONG_OBJECT_TYPE, "\"{}\" is not an index", table.name) };
                 let (partition, _) = self.owned(name, &[ObjectKind::Table])?;
                 self.require_no_pending_checks(&partition)?;
-                match bound {
-                    Some(bound) => self.attach(oid, partition.oid, bound, false).await?,
-                    None => self.detach(&table, &partition).await?,
-                }
+                self.attach(oid, partition.oid, bound, false).await?
+            }
+            Alteration::Detach { name, is_concurrent } => {
+                let (partition, _) = self.owned(name, &[ObjectKind::Table])?;
+                self.require_no_pending_checks(&partition)?;
+                self.detach(&table, &partition, *is_concurrent).await?
             }
             Alteration::EnableTriggers(name, with_keys, state) => self.enable_triggers(&table, name.as_deref(), *with_keys, *state).await?,
             &Alteration::RowSecurity { is_forced, is_on } => {
@@ -209,6 +202,7 @@ impl Editor {
             Alteration::DropConstraint { name, if_exists, cascade } => {
                 if let Some(constraint) = self.skip_if(*if_exists, find_constraint(&table, name))? {
                     self.require_own_constraint(&table, name)?;
+                    constraint.index().map_or(Ok(()), |index| self.require_own_index(oid, index))?;
                     self.drop_constraint(oid, constraint, *cascade).await?;
                 }
             }

@@ -21,11 +21,14 @@ impl Editor {
 
     /// `is_all_null` means that its columns are NULL in every row, which satisfies a foreign key.
     pub(super) async fn add_constraint_with(&mut self, oid: Oid, definition: &ConstraintDefinition, is_all_null: bool) -> Result<()> {
+        if !matches!(definition.rule, Rule::Check(_)) {
+            self.list_attachments_around(oid).await?;
+        }
         let table = self.table(oid)?;
         let mut columns = column_positions(&table, &definition.columns)?;
-        let choose_name = |columns: &[String], label| match &definition.name {
+        let choose_name = |generated: String| match &definition.name {
             Some(name) => require_unused_constraint_name(&table, name).map(|()| name.clone()),
-            None => Ok(self.generate_name(&table, columns, label)),
+            None => Ok(generated),
         };
         let (name, kind) = match &definition.rule {
             Rule::Unique(key) => return self.add_key(table, definition.name.as_deref(), columns, key).await,
@@ -33,11 +36,11 @@ impl Editor {
             Rule::Check(condition) => {
                 let (text, bound) = self.define_check(condition, &table)?;
                 columns.extend(bound.columns());
-                let label = if let [only] = columns[..] { std::slice::from_ref(&table.columns[only].name) } else { &[] };
-                (choose_name(label, "check")?, ConstraintKind::Check(text))
+                (choose_name(self.check_name(&table, &columns))?, ConstraintKind::Check(text))
             }
             Rule::References(reference) => {
-                let (name, key) = (choose_name(&definition.columns, "fkey")?, self.foreign_key(&table, &columns, reference)?);
+                let name = choose_name(self.generate_name(&table, &definition.columns, "fkey"))?;
+                let key = self.foreign_key(&table, &columns, reference)?;
                 self.touch(Some(key.table)).await?;
                 (name, ConstraintKind::ForeignKey(key))
             }
@@ -47,6 +50,12 @@ impl Editor {
         self.update(oid, |table| table.constraints.push(constraint)).await?;
         let is_satisfied = is_all_null && matches!(definition.rule, Rule::References(_));
         if definition.validate && !is_satisfied { self.validate(oid, Some(&name)).await } else { Ok(()) }
+    }
+
+    /// Generates the name of a check that reads these columns.
+    pub(super) fn check_name(&self, table: &Table, columns: &[usize]) -> String {
+        let only = if let [only] = columns { table.columns.get(*only) } else { None };
+        self.generate_name(table, &Vec::from_iter(only.map(|column| column.name.clone())), "check")
     }
 
     pub(super) fn define_check(&self, condition: &Node, table: &Table) -> Result<(String, Expr)> {
@@ -68,6 +77,7 @@ impl Editor {
             ..IndexOptions::default()
         };
         let given_name = name;
+        let mut replaced = None;
         if let Some(name) = &key.index {
             let index = table
                 .indexes
@@ -86,6 +96,7 @@ impl Editor {
                 return self.adopt_index(&table, index, given_name.unwrap_or(name), columns).await;
             }
             options = IndexOptions { deferral, is_directed: false, ..self.catalog().objects().index_options(table.oid, index.oid) };
+            replaced = Some(index.oid);
             self.drop_index(table.oid, index.oid, false).await?;
             table = self.table(table.oid)?;
         }
@@ -108,6 +119,9 @@ impl Editor {
             operator_class: None,
         };
         let index = self.new_index(name, columns.iter().map(part).collect()).await?;
+        if let Some(old) = replaced {
+            self.replace_attachment(table.oid, old, index.oid).await?;
+        }
         self.add_key_index(table, index, options, key.primary).await
     }
 

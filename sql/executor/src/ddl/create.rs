@@ -240,6 +240,12 @@ impl Editor {
         Ok(())
     }
 
+    /// A table's owner chose the functions of its indexes, so they get only that role's privileges. Returns the identity to restore.
+    pub(super) fn act_as_owner(&mut self, table: &Table) -> Result<crate::settings::Identity> {
+        let caller = self.context.settings.identity.clone();
+        self.act_as(self.context.borrowed_identity(&table.owner)).map(|()| caller)
+    }
+
     pub(super) fn act_as(&mut self, identity: crate::settings::Identity) -> Result<()> {
         self.context.session().variables().settings.set_identity(identity, true)?;
         self.context = self.context.scope.context();

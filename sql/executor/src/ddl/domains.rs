@@ -76,7 +76,7 @@ impl Editor {
         for (user, _) in users {
             self.update(user, |_| {}).await?;
             if validates {
-                self.validate(user, None).await.map_err(|mut error| {
+                self.check_rows(user, crate::rules::Rules::check_domains).await.map_err(|mut error| {
                     error.constraint = None;
                     error
                 })?;

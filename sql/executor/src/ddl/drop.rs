@@ -10,6 +10,7 @@ use sql_types::{Result, Type, sqlstate};
 use super::Editor;
 use super::columns::generated_from;
 use super::storage::Transform;
+use crate::inheritance::constraint_of;
 use crate::layout::{self, record};
 use crate::syntax::{Name, ObjectKind};
 use crate::{Property, inherited_constraint, inherited_index};
@@ -176,6 +177,10 @@ impl Editor {
         let Some((parent, index)) = catalog.index(index) else { return Ok(()) };
         for member in catalog.family(table) {
             if let Some(copy) = inherited_index(&catalog, parent, index, catalog.require(member)?) {
+                if let Some(constraint) = constraint_of(catalog.require(member)?, copy) {
+                    let dependent = format!("constraint {} on {}", constraint.name, self.describe(member));
+                    self.cascade_to(&dependent, &format!("index {}", index.name), cascade)?;
+                }
                 self.drop_index(member, copy.oid, cascade).await?;
             }
         }

@@ -112,6 +112,7 @@ impl Editor {
                 || keys.iter().all(|key| key.column().is_some() && index.keys.iter().any(|own| own.value == key.value));
             ensure!(is_covered, FEATURE_NOT_SUPPORTED, "unique constraint on partitioned table must include all partitioning columns");
         }
+        self.list_attachments_around(table.oid).await?;
         let store = sql_storage::Place::of_storage(table.storage);
         if store != sql_storage::Place::HOME && !index.primary {
             index.storage = self.new_storage_in(store).await?;

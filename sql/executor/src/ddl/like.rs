@@ -89,7 +89,7 @@ impl Editor {
         Ok(())
     }
 
-    /// Gives a table an index of another, with its constraint. `moved` maps the positions of columns.
+    /// Gives a table an index of another, with its constraint, and returns its OID. `moved` maps the positions of columns.
     pub(super) async fn copy_index(
         &mut self,
         oid: Oid,
@@ -97,7 +97,7 @@ impl Editor {
         original: &Index,
         moved: &(dyn Fn(usize) -> usize + Sync),
         with_comment: bool,
-    ) -> Result<()> {
+    ) -> Result<Oid> {
         let (table, keys) = (self.table(oid)?, moved_keys(&original.keys, moved));
         let constraint = source.constraints.iter().find(|constraint| constraint.index() == Some(original.oid));
         let is_primary = constraint.is_some_and(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)));
@@ -117,10 +117,12 @@ impl Editor {
             ..self.new_index(name, keys).await?
         };
         let options = IndexOptions { included: options.included.iter().copied().map(moved).collect(), is_invalid: false, ..options };
+        let added = index.oid;
         if constraint.is_some() {
-            self.add_key_index(table, index, options, is_primary).await
+            self.add_key_index(table, index, options, is_primary).await?;
         } else {
-            self.add_index(table, index, options).await
+            self.add_index(table, index, options).await?;
         }
+        Ok(added)
     }
 }

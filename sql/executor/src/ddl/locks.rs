@@ -14,7 +14,7 @@ use sql_types::Result;
 
 use super::Editor;
 use crate::context::restart;
-use crate::layout::{self, FIRST_FORMAT, FORMAT_VERSION, OWNER_PRIVILEGES_FORMAT, record};
+use crate::layout::{self, FIRST_FORMAT, FORMAT_VERSION, FOURTH_FORMAT, record};
 use crate::{Catalog, catalog, stored};
 
 /// What a statement has locked.
@@ -90,11 +90,11 @@ impl Editor {
         self.transaction().put(layout::catalog_key(record::FORMAT, 1), layout::encode_record(&FORMAT_VERSION)?)
     }
 
-    /// Release 0.2.0 would ignore what an owner has given up, and drop it when it rewrites the record.
-    pub(super) async fn use_owner_privileges_format(&self) -> Result<()> {
+    /// Release 0.2.0 would ignore the fields of this format, and drop them when it rewrites a record.
+    pub(super) async fn use_fourth_format(&self, feature: &str) -> Result<()> {
         Box::pin(self.context.session().instance.storage.check_feature_level()).await?;
-        self.context.require_level_6("revoking a privilege from an owner")?;
-        self.transaction().put(layout::catalog_key(record::FORMAT, 3), layout::encode_record(&OWNER_PRIVILEGES_FORMAT)?)
+        self.context.require_level_6(feature)?;
+        self.transaction().put(layout::catalog_key(record::FORMAT, 3), layout::encode_record(&FOURTH_FORMAT)?)
     }
 
     /// Like [`Self::lock_definition`], for any other object.

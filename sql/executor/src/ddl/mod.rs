@@ -5,6 +5,7 @@
 
 mod alter;
 mod analyze;
+mod attachments;
 mod columns;
 mod constraints;
 mod create;
@@ -20,6 +21,7 @@ mod objects;
 mod partitions;
 mod placement;
 mod policies;
+mod predecessors;
 mod proofs;
 mod roles;
 mod routines;
@@ -39,6 +41,7 @@ use sql_types::{Error, Result, Type, sqlstate};
 
 pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
+pub(crate) use self::predecessors::heir_name;
 use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 use crate::layout::{self, record};
 use crate::scope::Scope;
@@ -51,7 +54,8 @@ const OBJECTS_MAX: usize = 50_000;
 /// Gives `scope` the changed catalog. Returns the number of rows if the statement created a relation from a query.
 pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Result<Option<u64>> {
     let is_write = !matches!(ddl, Ddl::Maintain { analyze: false, .. } | Ddl::Pin(..));
-    if is_write {
+    // Even a user who can only read must be told from its predecessor.
+    if is_write && !matches!(ddl, Ddl::RetirePredecessor(_)) {
         scope.context().require_writable(command)?;
     }
     Type::check_capacity()?;
@@ -62,7 +66,7 @@ pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Resu
     if is_write {
         editor.begin().await?;
     }
-    let result = Box::pin(editor.apply(ddl)).await;
+    let result = Box::pin(editor.apply(ddl, is_write)).await;
     let nested = std::mem::replace(&mut scope.session.variables().changed_catalog, outer);
     if nested.is_some() {
         return Err(Error::unsupported(format_args!("DDL in a routine that {command} calls")));
@@ -81,8 +85,14 @@ struct Editor {
 }
 
 impl Editor {
-    async fn apply(&mut self, ddl: &Ddl) -> Result<Option<u64>> {
+    async fn apply(&mut self, ddl: &Ddl, is_write: bool) -> Result<Option<u64>> {
+        // An earlier attempt of the statement has met these.
+        let predecessors = self.context.session().variables().predecessors.clone();
+        for name in predecessors.iter().filter(|_| is_write) {
+            Box::pin(self.retire_predecessor(name)).await?;
+        }
         match ddl {
+            Ddl::RetirePredecessor(name) => Box::pin(self.retire_predecessor(name)).await?,
             Ddl::CreateSchema { name, owner, if_not_exists } => self.create_schema(name.as_deref(), owner, *if_not_exists).await?,
             Ddl::CreateRelation { name, if_not_exists, definition } => return self.create_relation(name, *if_not_exists, definition).await,
             Ddl::CreateIndex(definition) => self.create_index(definition).await?,
@@ -159,7 +169,13 @@ impl Editor {
     async fn save_object(&mut self, object: Object) -> Result<()> {
         self.use_second_format().await?;
         if !object.revoked_from_owner.is_empty() {
-            self.use_owner_privileges_format().await?;
+            self.use_fourth_format("revoking a privilege from an owner").await?;
+        }
+        if object.options().is_some_and(|options| options.attachments.is_some()) {
+            self.use_fourth_format("this partition").await?;
+        }
+        if object.role().is_some_and(|role| role.generation > 0) {
+            self.use_fourth_format("using the name of a deleted user").await?;
         }
         Box::pin(self.lock_object(&object)).await?;
         self.touch(object.relation).await?;

@@ -107,14 +107,22 @@ impl Editor {
                 if text(object)? != database.name {
                     return Err(Error::unsupported("changing a database other than the current one"));
                 }
-                ensure!(self.context.acts_as(&database.owner), INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
-                let (owner, grants) = (database.owner.clone(), catalog.objects().database_grants().clone());
-                match catalog.objects().database() {
-                    Some(known) => Ok(Object::clone(known)),
-                    None => Ok(Object { owner, grants, ..self.new_object("", "", None, Definition::Database).await? }),
-                }
+                let is_owner = self.context.acts_as(catalog.database_owner());
+                ensure!(is_owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
+                self.database_object().await
             }
         }
+    }
+
+    /// The object that holds the database's privileges. If there is none, it is a new one that has yet to be saved.
+    pub(super) async fn database_object(&self) -> Result<Object> {
+        let catalog = self.catalog();
+        if let Some(known) = catalog.objects().database() {
+            return Ok(Object::clone(known));
+        }
+        let owner = catalog.database_owner().to_owned();
+        let grants = catalog.objects().database_grants().clone();
+        Ok(Object { owner, grants, ..self.new_object("", "", None, Definition::Database).await? })
     }
 
     pub(super) fn require_owner(&self, object: &Object) -> Result<Object> {

@@ -1,21 +1,19 @@
-//! Partition keys and bounds, and what partitions take over from their parent.
+//! Partition keys and bounds, and attaching and detaching partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sql_planner::binder::{bind_scalar, check_collation};
-use sql_planner::definition::{move_columns, own_columns};
+use sql_planner::binder::{bind_scalar, bind_stored, check_collation};
+use sql_planner::definition::{Purpose, move_columns, of_partition_bounds, own_columns};
 use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
 use sql_planner::schema::{Column, Constraint, ConstraintKind, IndexValue, Oid, Table};
 use sql_syntax::ast::{self, Node};
 use sql_types::{NO_TYPMOD, Result};
 
-use super::constraints::require_unused_constraint_name;
-use super::{Editor, find_constraint};
+use super::{Editor, proofs};
 use crate::context::is_temporary_schema;
 use crate::partitions::position_in;
-use crate::rules::bind_key;
+use crate::rules::{CONDITION, Rules, bind_key};
 use crate::syntax::{KeyDefinition, Name, ObjectKind, column_reference};
-use crate::{inherited_constraint, inherited_index};
 
 const KEYS_MAX: usize = 32;
 const LEVELS_MAX: usize = 16;
@@ -124,10 +122,15 @@ impl Editor {
             }
         }
         self.update(parent.oid, |_| {}).await?;
-        self.update_options(oid, |options| options.partition_of = Some((parent.oid, bound))).await?;
+        let attachments = self.can_list_attachments().then(BTreeMap::new);
+        self.update_options(oid, |options| {
+            options.partition_of = Some((parent.oid, bound));
+            options.attachments = attachments;
+        })
+        .await?;
         for member in affected {
             self.update(member, |_| {}).await?;
-            self.validate(member, None).await?;
+            self.check_rows(member, Rules::check_bounds).await?;
         }
         for member in catalog.family(oid) {
             Box::pin(self.place(member)).await?;
@@ -136,7 +139,7 @@ impl Editor {
         Ok(())
     }
 
-    pub(super) async fn detach(&mut self, parent: &Table, table: &Table) -> Result<()> {
+    pub(super) async fn detach(&mut self, parent: &Table, table: &Table, is_concurrent: bool) -> Result<()> {
         ensure!(
             self.parent(table.oid) == Some(parent.oid),
             UNDEFINED_TABLE,
@@ -144,7 +147,17 @@ impl Editor {
             table.name,
             parent.name
         );
-        self.update_options(table.oid, |options| options.partition_of = None).await?;
+        // PostgreSQL gives a hash partition no check, not even for the bounds of its ancestors.
+        let is_hash = matches!(self.options(table.oid).partition_of, Some((_, PartitionBound::Hash { .. })));
+        let bounds = if is_concurrent && !is_hash { of_partition_bounds(table, &*self.context, Purpose::Check)? } else { None };
+        self.update_options(table.oid, |options| {
+            options.partition_of = None;
+            options.attachments = None;
+        })
+        .await?;
+        if let Some(condition) = bounds {
+            self.add_bounds_check(table.oid, condition).await?;
+        }
         let catalog = self.catalog();
         for (child, constraint, _) in catalog.references_into(parent.oid).into_iter().filter(|(_, constraint, _)| constraint.validated) {
             self.validate(child.oid, Some(&constraint.name)).await?;
@@ -152,71 +165,21 @@ impl Editor {
         Ok(())
     }
 
-    /// Gives a partition the `selected` indexes and constraints of an ancestor that it lacks.
-    pub(super) async fn inherit(&mut self, ancestor: Oid, oid: Oid, selected: &(dyn Fn(Oid) -> bool + Sync)) -> Result<()> {
-        let (parent, original) = (self.table(ancestor)?, self.table(oid)?);
-        let moved = |position| position_in(&original, &parent, position);
-        for index in parent.indexes.iter().filter(|index| selected(index.oid)) {
-            if inherited_index(&self.catalog(), &parent, index, &self.table(oid)?).is_none() {
-                self.copy_index(oid, &parent, index, &moved, false).await?;
-            }
+    /// Keeps the bounds of a detached table as a check constraint, unless its constraints imply them.
+    async fn add_bounds_check(&mut self, oid: Oid, condition: String) -> Result<()> {
+        let table = self.table(oid)?;
+        let bound = bind_stored(&condition, &table, CONDITION, &*self.context)?;
+        if proofs::is_implied(&self.context, &table, &bound)? {
+            return Ok(());
         }
-        for constraint in parent.constraints.iter().filter(|constraint| constraint.index().is_none() && selected(constraint.oid)) {
-            let (table, mut kind) = (self.table(oid)?, constraint.kind.clone());
-            if let ConstraintKind::Check(text) = &mut kind {
-                *text = move_columns(text, moved);
-            }
-            match (inherited_constraint(&self.catalog(), &parent, constraint, &table).map(|copy| &copy.kind), &kind) {
-                (Some(ConstraintKind::Check(own)), ConstraintKind::Check(text)) if move_columns(own, |position| position) != *text => {
-                    bail!(
-                        DATATYPE_MISMATCH,
-                        "child table \"{}\" has different definition for check constraint \"{}\"",
-                        table.name,
-                        constraint.name
-                    )
-                }
-                (Some(_), _) => continue,
-                (None, ConstraintKind::ForeignKey(key)) => self.touch(Some(key.table)).await?,
-                (None, _) => {}
-            }
-            require_unused_constraint_name(&table, &constraint.name)?;
-            let copy = Constraint {
-                oid: self.new_oid().await?,
-                columns: constraint.columns.iter().copied().map(moved).collect(),
-                kind,
-                ..constraint.clone()
-            };
-            self.update(oid, |table| table.constraints.push(copy)).await?;
-            if constraint.validated {
-                self.validate(oid, Some(&constraint.name)).await?;
-            }
+        let columns = Vec::from_iter(bound.columns());
+        let name = self.check_name(&table, &columns);
+        let check = Constraint { oid: self.new_oid().await?, name, columns, kind: ConstraintKind::Check(condition), validated: true };
+        let added = check.oid;
+        self.update(oid, |table| table.constraints.push(check)).await?;
+        for member in self.catalog().family(oid).into_iter().skip(1) {
+            self.inherit(oid, member, &|inherited| inherited == added).await?;
         }
-        Ok(())
-    }
-
-    pub(super) fn require_own_index(&self, table: Oid, index: Oid) -> Result<()> {
-        let catalog = self.catalog();
-        let (Some(parent), table) = (self.parent(table).and_then(|oid| catalog.table(oid)), catalog.require(table)?) else { return Ok(()) };
-        match parent.indexes.iter().find(|own| inherited_index(&catalog, parent, own, table).is_some_and(|copy| copy.oid == index)) {
-            Some(own) => {
-                bail!(DEPENDENT_OBJECTS_STILL_EXIST, "cannot drop the index of a partition because index {} requires it", own.name)
-            }
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn require_own_constraint(&self, table: &Table, name: &str) -> Result<()> {
-        let (catalog, oid) = (self.catalog(), find_constraint(table, name)?.oid);
-        let is_inherited = |parent: &Table| {
-            parent.constraints.iter().any(|own| inherited_constraint(&catalog, parent, own, table).is_some_and(|copy| copy.oid == oid))
-        };
-        let parent = self.parent(table.oid).and_then(|parent| catalog.table(parent));
-        ensure!(
-            !parent.is_some_and(|parent| is_inherited(parent)),
-            INVALID_TABLE_DEFINITION,
-            "cannot change inherited constraint \"{name}\" of relation \"{}\"",
-            table.name
-        );
         Ok(())
     }
 

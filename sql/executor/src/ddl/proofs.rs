@@ -1,10 +1,11 @@
-//! Decides from definitions alone that a column change leaves the stored rows valid, so that they need not be read.
+//! Decides from definitions alone that the stored rows are valid after a column change, or meet a condition, so that they need not be read.
 
 use sql_planner::binder::bind_stored;
 use sql_planner::schema::{ConstraintKind, IndexValue, Table};
-use sql_planner::{Expr, ExprKind, definition};
-use sql_types::{Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
+use sql_planner::{Comparison, Expr, ExprKind, definition};
+use sql_types::{Datum, Env, NO_TYPMOD, Result, TimeZone, Type, cast_is_noop};
 
+use super::constraints::require_immutable;
 use crate::Context;
 use crate::rules::CONDITION;
 
@@ -75,4 +76,69 @@ pub(super) fn has_no_nulls(context: &Context, table: &Table, position: usize) ->
         }
     }
     Ok(table.columns[position].not_null)
+}
+
+/// Whether a table's validated checks and `NOT NULL` columns prove that no row makes a condition false.
+pub(super) fn is_implied(context: &Context, table: &Table, condition: &Expr) -> Result<bool> {
+    let mut facts = Vec::new();
+    for (position, column) in table.visible_columns().filter(|(_, column)| column.not_null) {
+        facts.push(Expr::new(ExprKind::Not, vec![Expr::column(position, column.ty.base()).null_test()], Type::Bool));
+    }
+    for constraint in table.constraints.iter().filter(|constraint| constraint.validated) {
+        if let ConstraintKind::Check(text) = &constraint.kind {
+            facts.push(bind_stored(text, table, CONDITION, context)?);
+        }
+    }
+    Ok(implies(context, &Expr::new(ExprKind::And, facts, Type::Bool), condition))
+}
+
+/// Whether `goal` cannot be false unless `fact` is.
+fn implies(context: &Context, fact: &Expr, goal: &Expr) -> bool {
+    match (&fact.kind, &goal.kind) {
+        (_, ExprKind::And) => goal.args.iter().all(|part| implies(context, fact, part)),
+        (ExprKind::Or, _) => fact.args.iter().all(|part| implies(context, part, goal)),
+        (ExprKind::And, _) if fact.args.iter().any(|part| implies(context, part, goal)) => true,
+        (_, ExprKind::Or) => goal.args.iter().any(|part| implies(context, fact, part)),
+        _ => {
+            fact == goal
+                || Restriction::of(context, fact).zip(Restriction::of(context, goal)).is_some_and(|(fact, goal)| fact.implies(&goal))
+        }
+    }
+}
+
+/// A comparison of an expression with any of some constants, none of which is NULL.
+struct Restriction<'a> {
+    subject: &'a Expr,
+    comparison: Comparison,
+    values: Vec<Datum>,
+}
+
+impl<'a> Restriction<'a> {
+    fn of(context: &Context, expr: &'a Expr) -> Option<Self> {
+        let [left, right] = &expr.args[..] else { return None };
+        let (subject, comparison, operand) = match expr.kind {
+            ExprKind::Compare(comparison) if left.is_constant() => (right, comparison.flip(), left),
+            ExprKind::Compare(comparison) | ExprKind::CompareAny(comparison) => (left, comparison, right),
+            _ => return None,
+        };
+        // The operators of these types ignore case or padding.
+        let has_own_order = matches!(subject.ty, Type::Citext | Type::Bpchar);
+        if has_own_order || !operand.is_constant() || require_immutable(operand, "a proof").is_err() {
+            return None;
+        }
+        let value = operand.eval(&[], &context.eval()).ok()?;
+        let values = if matches!(expr.kind, ExprKind::CompareAny(_)) { value.as_array()?.to_vec() } else { vec![value] };
+        (!values.iter().any(Datum::is_null)).then(|| Self { subject: subject.uncast(), comparison, values })
+    }
+
+    fn implies(&self, goal: &Self) -> bool {
+        use Comparison::{Eq, Gt, GtEq, Lt, LtEq};
+        let is_within = |known: &Datum, limit: &Datum| match (self.comparison, goal.comparison) {
+            (Eq, wanted) | (GtEq, wanted @ (Gt | GtEq)) | (LtEq, wanted @ (Lt | LtEq)) => wanted.holds(known.cmp(limit)),
+            (Gt, Gt | GtEq) => known >= limit,
+            (Lt, Lt | LtEq) => known <= limit,
+            _ => false,
+        };
+        self.subject == goal.subject && self.values.iter().all(|known| goal.values.iter().any(|limit| is_within(known, limit)))
+    }
 }

@@ -27,8 +27,9 @@ impl Editor {
         }
     }
 
-    async fn new_role(&self, name: &str, can_login: bool) -> Result<Object> {
-        let role = objects::Role { inherits: true, can_login, ..Default::default() };
+    pub(super) async fn new_role(&self, name: &str, can_login: bool) -> Result<Object> {
+        let generation = self.context.session().instance.storage.generation(name);
+        let role = objects::Role { inherits: true, can_login, generation, ..Default::default() };
         Ok(Object { owner: String::new(), ..self.new_object("", name, None, Definition::Role(role)).await? })
     }
 
@@ -36,7 +37,11 @@ impl Editor {
         let name = &create.role;
         self.require_superuser()?;
         ensure!(!name.starts_with("pg_") && name != PUBLIC, RESERVED_NAME, "role name \"{name}\" is reserved");
-        self.context.users().await?;
+        let is_user = self.context.users().await?.iter().any(|user| user.name == *name);
+        self.context.session().instance.storage.read_generation(name).await?;
+        if !is_user && self.context.has_predecessor(name) {
+            Box::pin(self.clear_name(name)).await?;
+        }
         ensure!(!self.context.role_exists(name), DUPLICATE_OBJECT, "role \"{name}\" already exists");
         self.configure_role(self.new_role(name, create.stmt_type == "ROLESTMT_USER").await?, &create.options, true).await
     }
@@ -121,26 +126,44 @@ impl Editor {
         for role in &drop.roles {
             let found = self.role(&Role::from(role)).await;
             let Some(Object { oid, name, .. }) = self.skip_if(drop.missing_ok, found)? else { continue };
-            let (catalog, users) = (self.catalog(), self.context.users().await?);
+            let users = self.context.users().await?;
             ensure!(
                 users.iter().all(|user| user.name != name),
                 OBJECT_IN_USE,
                 "role \"{name}\" is a user of the server, which ACL DELUSER deletes"
             );
-            let is_named = |object: &Object| object.owner == name || object.policy().is_some_and(|policy| policy.roles.contains(&name));
-            let naming = Property::Role(name.clone());
-            let is_needed = catalog.tables_with(&naming).any(|table| table.owner == name)
-                || catalog.find(&naming).filter_map(|oid| catalog.schema_by_oid(oid)).any(|schema| schema.owner == name)
-                || catalog.objects_with(&naming).any(|object| is_named(object));
             ensure!(
-                !self.is_grantee(&name) && !is_needed,
+                !self.has_dependents(&name),
                 DEPENDENT_OBJECTS_STILL_EXIST,
                 "role \"{name}\" cannot be dropped because some objects depend on it"
             );
-            for group in catalog.objects_with(&naming).filter(|object| object.role().is_some_and(|role| role.members.contains(&name))) {
-                self.set_membership(&Role::Named(group.name.clone()), &Role::Named(name.clone()), false).await?;
-            }
+            self.revoke_memberships(&name).await?;
             self.drop_all(vec![oid], false).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a role owns anything, has privileges or is named in a policy.
+    pub(super) fn has_dependents(&self, name: &str) -> bool {
+        let catalog = self.context.catalog();
+        let naming = Property::Role(name.to_owned());
+        let is_named =
+            |object: &Object| object.owner == name || object.policy().is_some_and(|own| own.roles.iter().any(|role| role == name));
+        self.is_grantee(name)
+            || catalog.tables_with(&naming).any(|table| table.owner == name)
+            || catalog.find(&naming).filter_map(|oid| catalog.schema_by_oid(oid)).any(|schema| schema.owner == name)
+            || catalog.objects_with(&naming).any(|object| is_named(object))
+    }
+
+    /// Removes a role from all that it is a member of.
+    pub(super) async fn revoke_memberships(&mut self, name: &str) -> Result<()> {
+        let holders: Vec<_> = self.context.catalog().objects_with(&Property::Role(name.to_owned())).map(|own| Object::clone(own)).collect();
+        for mut object in holders {
+            if let Definition::Role(role) = &mut object.definition
+                && role.members.remove(name)
+            {
+                self.save_object(object).await?;
+            }
         }
         Ok(())
     }

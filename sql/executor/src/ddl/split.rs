@@ -49,13 +49,21 @@ impl Editor {
         self.replace_storage_in(place, donor.clone()).await.map(|()| (donor, rows))
     }
 
-    /// Stores the donor's rows in the partitions to which they now belong.
-    pub(super) async fn finish_split(&mut self, parent: Oid, (donor, mut cursor): (Table, Cursor)) -> Result<()> {
+    /// Stores the donor's rows in the partitions to which they now belong. The functions of their keys run as the donor's owner.
+    pub(super) async fn finish_split(&mut self, parent: Oid, (donor, cursor): (Table, Cursor)) -> Result<()> {
+        let caller = self.act_as_owner(&donor)?;
+        let result = self.distribute(parent, &donor, cursor).await;
+        self.act_as(caller).and(result)
+    }
+
+    async fn distribute(&self, parent: Oid, donor: &Table, mut cursor: Cursor) -> Result<()> {
         let parent = self.catalog().rules(parent)?;
         while let Some(rows) = cursor.next(&self.context).await? {
             let routed =
-                rows.into_iter().map(|row| self.context.route(parent.clone(), crate::partitions::convert(row, &donor, &parent.table)));
+                rows.into_iter().map(|row| self.context.route(parent.clone(), crate::partitions::convert(row, donor, &parent.table)));
             let mut routed = routed.collect::<Result<Vec<_>>>()?;
+            // The new partition may have further columns that are `NOT NULL`.
+            routed.iter().try_for_each(|(rules, row)| rules.check_constraints(&self.context, row, |_| false))?;
             routed.sort_by_key(|(rules, _)| rules.table.oid);
             for run in routed.chunk_by_mut(|a, b| a.0.table.oid == b.0.table.oid) {
                 let rows = run.iter_mut().map(|(_, row)| std::mem::take(row)).collect();

@@ -6,19 +6,30 @@ use sql_planner::Expr;
 use sql_planner::objects::Event;
 use sql_planner::schema::{Oid, Privilege, Table};
 use sql_storage::{Isolation, Place};
-use sql_types::{Result, sqlstate};
+use sql_types::{Datum, Result, sqlstate};
 
 use super::Editor;
 use crate::dml::{Link, Occasion, Writer, default_values};
-use crate::layout;
+use crate::rules::Rules;
 use crate::scan::Cursor;
 use crate::syntax::{Name, ObjectKind, SequenceOption};
+use crate::{Context, layout};
 
 /// How a rewrite changes each row.
 pub(super) enum Transform {
     Keep,
     FillDefault(usize),
     Compute(usize, Expr),
+}
+
+impl Transform {
+    /// The column that gets new values.
+    fn column(&self) -> Option<usize> {
+        match self {
+            Transform::Keep => None,
+            Transform::FillDefault(position) | Transform::Compute(position, _) => Some(*position),
+        }
+    }
 }
 
 impl Editor {
@@ -60,6 +71,7 @@ impl Editor {
         self.rewrite_in(Place::of_storage(table.storage), table, transform).await
     }
 
+    /// As in PostgreSQL, the current role computes and checks only the changed column, and the table's owner builds the indexes.
     pub(super) async fn rewrite_in(&mut self, place: Place, table: Table, transform: Transform) -> Result<()> {
         let (oid, width) = (table.oid, table.columns.len());
         let mut cursor = self.scan(oid).await?;
@@ -71,6 +83,9 @@ impl Editor {
         }
         self.replace_storage_in(place, table).await?;
         let rules = self.catalog().rules(oid)?;
+        let changed = transform.column();
+        let affected = rules.table.constraints.iter().filter(|own| own.validated && changed.is_some_and(|at| own.columns.contains(&at)));
+        let affected: BTreeSet<_> = affected.map(|constraint| constraint.name.as_str()).collect();
         while let Some(mut rows) = next {
             match &transform {
                 Transform::Keep => {}
@@ -78,6 +93,7 @@ impl Editor {
                     for (value, row) in default_values(&self.context, &rules, *position, rows.len()).await?.into_iter().zip(&mut rows) {
                         row.resize_with(width, Default::default);
                         row[*position] = value;
+                        rules.compute_column(&self.context, row, *position)?;
                     }
                 }
                 Transform::Compute(position, expr) => {
@@ -86,7 +102,13 @@ impl Editor {
                     }
                 }
             }
-            Writer::load(&self.context, &rules, rows).await?;
+            for row in &rows {
+                changed.map_or(Ok(()), |position| self.context.check_domains(rules.table.columns[position].ty, &row[position]))?;
+                rules.check_constraints(&self.context, row, |name| affected.contains(name))?;
+            }
+            let caller = self.act_as_owner(&rules.table)?;
+            let loaded = Writer::load(&self.context, &rules, rows).await;
+            self.act_as(caller).and(loaded)?;
             next = cursor.next(&self.context).await?;
         }
         Ok(())
@@ -104,13 +126,24 @@ impl Editor {
         while let Some(rows) = cursor.next(&self.context).await? {
             if let Some(link) = &link {
                 link.validate(&self.context, &rows).await?;
-            } else if let Err(mut error) = rows.iter().try_for_each(|row| rules.check(&self.context, row, |name| Some(name) == constraint))
+            } else if let Err(mut error) =
+                rows.iter().try_for_each(|row| rules.check_constraints(&self.context, row, |name| Some(name) == constraint))
             {
                 if let (sqlstate::CHECK_VIOLATION, Some(name)) = (error.code, constraint) {
                     error.message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", rules.table.name);
                 }
                 return Err(error);
             }
+        }
+        Ok(())
+    }
+
+    /// Applies a check to each existing row.
+    pub(super) async fn check_rows(&mut self, oid: Oid, check: fn(&Rules, &Context, &[Datum]) -> Result<()>) -> Result<()> {
+        let rules = self.catalog().rules(oid)?;
+        let mut cursor = self.scan(oid).await?;
+        while let Some(rows) = cursor.next(&self.context).await? {
+            rows.iter().try_for_each(|row| check(&rules, &self.context, row))?;
         }
         Ok(())
     }

@@ -75,11 +75,10 @@ impl Writer {
         Self { context: context.shared(), rules, claimed: HashMap::new(), key_changes, last_key: None, buffer: Vec::new() }
     }
 
-    /// Fills new storage with rows during DDL. Foreign keys and checks that are `NOT VALID` are not enforced.
+    /// Fills new storage with rows during DDL, as they are. It evaluates and enforces only the indexes.
     pub(crate) async fn load(context: &Context, rules: &Arc<Rules>, rows: Vec<Row>) -> Result<()> {
         let mut writer = Self::new(context, rules.clone());
-        let is_validated = |name: &str| rules.table.constraints.iter().any(|constraint| constraint.name == name && constraint.validated);
-        let changes = writer.insertions(rows, is_validated).await?;
+        let changes = writer.with_new_keys(rows, |_| Ok(())).await?;
         writer.write(&changes).await?;
         let keys: Vec<_> = changes.into_iter().filter_map(|change| Some(change.new?.key)).collect();
         for index in rules.indexes.iter().filter(|index| index.is_checked_later()) {
@@ -90,14 +89,19 @@ impl Writer {
 
     /// Validates new rows and assigns their keys.
     pub(super) async fn insertions(&self, rows: Vec<Row>, checks: impl Fn(&str) -> bool) -> Result<Vec<Change>> {
+        self.with_new_keys(rows, move |row| self.complete(row, &checks)).await
+    }
+
+    async fn with_new_keys(&self, rows: Vec<Row>, prepare: impl Fn(&mut [Datum]) -> Result<()>) -> Result<Vec<Change>> {
         self.context.check_interrupt()?;
         tokio::task::consume_budget().await;
         let table = &self.rules.table;
         let needs_numbers = table.primary_key().is_none() && !rows.is_empty();
         let first = if needs_numbers { self.context.transaction().unique_ids(rows.len() as u64).await? } else { 0 };
-        let changes = rows.into_iter().zip(first..).map(|(row, number)| {
+        let changes = rows.into_iter().zip(first..).map(|(mut row, number)| {
+            prepare(&mut row)?;
             let numbered = || layout::key(table.storage, [&Datum::Int(number as i64)]).into();
-            Ok(Change { old: None, new: Some(self.new_version(row, numbered, &checks)?) })
+            Ok(Change { old: None, new: Some(self.new_version(row, numbered)?) })
         });
         changes.collect()
     }
@@ -105,13 +109,17 @@ impl Writer {
     /// Validates the replacement or removal of a row that the caller has locked.
     pub(super) fn replacement(&self, old: Row, new: Option<Row>) -> Result<Change> {
         let key = layout::row_key(&self.rules.table, &old)?;
-        let new = new.map(|row| self.new_version(row, || key.clone(), |_| true)).transpose()?;
+        let new = new.map(|mut row| self.complete(&mut row, |_| true).and_then(|()| self.new_version(row, || key.clone()))).transpose()?;
         Ok(Change { old: Some(self.version(old, key)?), new })
     }
 
-    fn new_version(&self, mut row: Row, numbered: impl FnOnce() -> Bytes, checks: impl Fn(&str) -> bool) -> Result<Version> {
-        self.rules.compute_generated(&self.context, &mut row)?;
-        self.rules.check(&self.context, &row, checks)?;
+    /// Computes the generated columns of a row, and validates it.
+    fn complete(&self, row: &mut [Datum], checks: impl Fn(&str) -> bool) -> Result<()> {
+        self.rules.compute_generated(&self.context, row)?;
+        self.rules.check(&self.context, row, checks)
+    }
+
+    fn new_version(&self, row: Row, numbered: impl FnOnce() -> Bytes) -> Result<Version> {
         let key = self.rules.table.primary_key().map_or_else(numbered, |index| {
             layout::key(index.storage, index.keys.iter().filter_map(|key| Some(&row[key.column()?]))).into()
         });

@@ -169,15 +169,30 @@ impl Rules {
         Ok(())
     }
 
-    /// Enforces domains, partition bounds, `NOT NULL` and the `CHECK` constraints whose names are `selected`.
+    /// Computes one column, if it is generated.
+    pub(crate) fn compute_column(&self, context: &Context, row: &mut [Datum], position: usize) -> Result<()> {
+        if let Some((_, expr)) = self.generated.iter().find(|(own, _)| *own == position) {
+            row[position] = expr.eval(row, &context.eval())?;
+        }
+        Ok(())
+    }
+
+    /// Enforces everything but keys on a new version of a row.
     pub(crate) fn check(&self, context: &Context, row: &[Datum], selected: impl Fn(&str) -> bool) -> Result<()> {
+        self.check_domains(context, row)?;
+        self.check_constraints(context, row, selected)?;
+        self.check_bounds(context, row)
+    }
+
+    pub(crate) fn check_domains(&self, context: &Context, row: &[Datum]) -> Result<()> {
+        self.constrained.iter().try_for_each(|position| context.check_domains(self.table.columns[*position].ty, &row[*position]))
+    }
+
+    /// Enforces `NOT NULL`, and the `CHECK` constraints whose names are `selected`.
+    pub(crate) fn check_constraints(&self, context: &Context, row: &[Datum], selected: impl Fn(&str) -> bool) -> Result<()> {
         let table = &*self.table;
-        let reject = |error| {
-            let values = format_values(context, table.visible_columns().map(|(position, column)| (&row[position], column.ty)));
-            Err(context.violation(error, table, format!("Failing row contains ({values}).")))
-        };
+        let reject = |error| Err(self.rejection(context, row, error));
         let relation = &table.name;
-        self.constrained.iter().try_for_each(|position| context.check_domains(table.columns[*position].ty, &row[*position]))?;
         for (Column { name, not_null, .. }, value) in table.columns.iter().zip(row) {
             if *not_null && value.is_null() {
                 let error =
@@ -191,10 +206,20 @@ impl Rules {
                 return reject(error.with_constraint(name));
             }
         }
-        if !context.is_within_bounds(self, row)? {
-            return reject(error!(CHECK_VIOLATION, "new row for relation \"{relation}\" violates partition constraint"));
-        }
         Ok(())
+    }
+
+    pub(crate) fn check_bounds(&self, context: &Context, row: &[Datum]) -> Result<()> {
+        if context.is_within_bounds(self, row)? {
+            return Ok(());
+        }
+        let error = error!(CHECK_VIOLATION, "new row for relation \"{}\" violates partition constraint", self.table.name);
+        Err(self.rejection(context, row, error))
+    }
+
+    fn rejection(&self, context: &Context, row: &[Datum], error: Error) -> Error {
+        let values = format_values(context, self.table.visible_columns().map(|(position, column)| (&row[position], column.ty)));
+        context.violation(error, &self.table, format!("Failing row contains ({values})."))
     }
 }
 

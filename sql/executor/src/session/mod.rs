@@ -5,6 +5,7 @@
 mod cursors;
 mod modes;
 mod parsing;
+mod predecessors;
 mod prepared;
 mod restart;
 mod splits;
@@ -17,6 +18,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sql_planner::schema::Database;
 use sql_storage::{Isolation, Split, User};
 use sql_types::{Datum, Result, Type};
 
@@ -29,6 +31,8 @@ pub use self::prepared::{Parsed, Prepared};
 pub(crate) use self::restart::RestartPoint;
 use self::transaction::OpenTransaction;
 use crate::activity::Events;
+use crate::database_lock::DatabaseLock;
+use crate::instance::OpenDatabase;
 use crate::scope::Scope;
 use crate::settings::{REPORTED, Settings, Values};
 use crate::usage::Execution;
@@ -75,23 +79,47 @@ pub struct Session {
     reported_splits: Option<Arc<[Split]>>,
     /// The statistics of a `COPY` that is receiving rows.
     copying: Option<Execution>,
+    /// Keeps `DROP DATABASE` waiting, on any node.
+    _database_lock: Option<Arc<DatabaseLock>>,
 }
 
 impl Session {
-    /// Fails if the database does not exist or an option is invalid.
+    /// Fails if the database does not exist or an option is invalid. The caller must have listed the server's users since the login.
     pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
-        let Login { user, database, process_id, options } = login;
+        let database = instance.open(&login.database).await?;
+        let database_lock = DatabaseLock::share(instance, &database).await?;
+        let mut session = Self::start(instance, database, login, database_lock).await?;
+        Box::pin(session.retire_predecessors()).await?;
+        session.require_connect_privilege().await.map(|()| session)
+    }
+
+    /// A session for work that the server does in the name of an object's owner. It does not keep the database from being dropped.
+    pub(crate) async fn connect_in_background(instance: &Arc<Instance>, database: Database, login: Login) -> Result<Self> {
+        let session = Self::start(instance, instance.open_known(database), login, None).await?;
+        session.require_connect_privilege().await.map(|()| session)
+    }
+
+    async fn require_connect_privilege(&self) -> Result<()> {
+        if self.scope.session.user.is_superuser {
+            return Ok(());
+        }
+        self.scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)
+    }
+
+    async fn start(
+        instance: &Arc<Instance>,
+        database: Arc<OpenDatabase>,
+        login: Login,
+        database_lock: Option<Arc<DatabaseLock>>,
+    ) -> Result<Self> {
+        let Login { user, process_id, options, .. } = login;
         let settings = Settings::new(&user, instance.limits.statement_timeout_ms, &options)?;
         instance.storage.check_feature_level().await?;
-        let database = instance.open(&database).await?;
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
         let scope = Scope::of_new_session(instance, database, (user, process_id), settings, transaction);
         lock(&instance.sessions).retain(|_, session| session.strong_count() > 0);
         lock(&instance.sessions).insert(process_id, Arc::downgrade(&scope.session));
-        if !scope.session.user.is_superuser {
-            scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)?;
-        }
         Ok(Self {
             scope,
             open: None,
@@ -102,6 +130,7 @@ impl Session {
             reported: None,
             reported_splits: None,
             copying: None,
+            _database_lock: database_lock,
         })
     }
 

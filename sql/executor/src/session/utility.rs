@@ -50,6 +50,7 @@ impl Session {
                 self.scope.transaction.finish_statement().await?;
                 return Ok(Outcome::CopyIn { target, options: options.clone() });
             }
+            Utility::Set { .. } => return self.run_set(utility).await,
             _ => return self.scope.run_utility(utility).await,
         };
         result.map(|()| Outcome::done(tag))
@@ -100,7 +101,7 @@ impl Session {
         self.require_no_block("CREATE DATABASE")?;
         context.require_writable("CREATE DATABASE")?;
         ensure!(context.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied to create database");
-        context.session().instance.create_database(name, context.role_name(owner.unwrap_or(&Role::Current)).await?).await
+        context.session().instance.create_database(name, context.existing_role(owner.unwrap_or(&Role::Current)).await?).await
     }
 
     async fn drop_database(&self, name: &str, if_exists: bool, force: bool) -> Result<()> {

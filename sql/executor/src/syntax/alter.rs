@@ -38,8 +38,9 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
                 Deferral { deferrable: change.deferrable, initially_deferred: change.initdeferred },
             )));
         }
-        ("AttachPartition" | "DetachPartition", Node::PartitionCmd(command)) => {
-            return Ok(Some(Alteration::Partition(Name::from(&command.name), command.bound)));
+        ("AttachPartition", Node::PartitionCmd(command)) => return Ok(Some(Alteration::Attach(Name::from(&command.name), command.bound))),
+        ("DetachPartition", Node::PartitionCmd(command)) => {
+            return Ok(Some(Alteration::Detach { name: Name::from(&command.name), is_concurrent: command.concurrent }));
         }
         _ if subtype.contains("Trig") => {
             let state = [("Disable", 'D'), ("EnableAlways", 'A'), ("EnableReplica", 'R')]

@@ -205,6 +205,8 @@ pub(crate) enum Ddl {
     Object(ast::Node),
     /// Drops the session's temporary schema.
     DiscardTemporary,
+    /// Takes from a name what a deleted user has left under it.
+    RetirePredecessor(String),
     /// `VACUUM`, `ANALYZE` and `REINDEX`.
     Maintain {
         names: Vec<Name>,
@@ -388,8 +390,12 @@ pub(crate) enum Alteration {
     RenameConstraint(String, String),
     ValidateConstraint(String),
     ConstraintTiming(String, Deferral),
-    /// With a bound it attaches, and without one it detaches.
-    Partition(Name, Option<ast::PartitionBoundSpec>),
+    /// `ATTACH PARTITION`. An index has no bound.
+    Attach(Name, Option<ast::PartitionBoundSpec>),
+    Detach {
+        name: Name,
+        is_concurrent: bool,
+    },
     /// The triggers with this name, or those of users, or with `true` the foreign keys too. The letter is that of `pg_trigger`.
     EnableTriggers(Option<String>, bool, char),
     RowSecurity {

@@ -171,6 +171,11 @@ impl Printer<'_> {
             Value::Bits(text) => (Type::Bit, Datum::from_text(text, Type::Bit, self.env)?),
             Value::Null => (target, Datum::Null),
         };
+        self.datum(value, ty, typmod);
+        Ok(())
+    }
+
+    pub(super) fn datum(&mut self, value: Datum, ty: Type, typmod: i32) {
         let text = value.to_text(ty, &DefaultEnv);
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
         let (piece, needs_cast) = match value {
@@ -188,7 +193,6 @@ impl Printer<'_> {
         if needs_cast && ty != Type::Unknown {
             self.type_name("::", (ty, typmod));
         }
-        Ok(())
     }
 
     fn explicit_cast(&mut self, operand: &Ast, (ty, typmod): (Type, i32)) -> Result<()> {

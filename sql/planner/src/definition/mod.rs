@@ -4,6 +4,7 @@
 //! relations are OIDs and columns are positions. Renaming an object, adding a column or changing the search path therefore cannot change
 //! its meaning. It is stored as a JSON array of [`Piece`]s, which is part of the disk format. Any other text is plain SQL.
 
+mod bounds;
 mod expr;
 mod query;
 
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use sql_syntax::ast;
 use sql_types::{DefaultEnv, Env, Error, Result, quote_ident};
 
+#[doc(hidden)]
+pub use self::bounds::{Purpose, of_partition_bounds};
 use crate::binder::notes::{Notes, Qualifier};
 use crate::objects::Constant;
 use crate::schema::{Oid, Table};

@@ -23,11 +23,10 @@ struct Entries {
 }
 
 impl Editor {
-    /// The index must have new storage. The table's owner chose its functions, so they get only that role's privileges.
+    /// The index must have new storage.
     pub(super) async fn build_index(&mut self, table: &Table, index: &Index, options: IndexOptions) -> Result<()> {
         self.lock(table.oid).await?;
-        let caller = self.context.settings.identity.clone();
-        self.act_as(self.context.borrowed_identity(&table.owner))?;
+        let caller = self.act_as_owner(table)?;
         let result = self.load_entries(table, index, options).await;
         self.act_as(caller).and(result)
     }
@@ -69,6 +68,12 @@ impl Editor {
 
     /// Checks the existing rows against the exclusion constraint of an index that has been built and saved.
     pub(super) async fn validate_exclusion(&mut self, table: Oid, index: Oid) -> Result<()> {
+        let caller = self.act_as_owner(&self.table(table)?)?;
+        let result = self.find_conflicts(table, index).await;
+        self.act_as(caller).and(result)
+    }
+
+    async fn find_conflicts(&mut self, table: Oid, index: Oid) -> Result<()> {
         let (rules, mut cursor) = (self.catalog().rules(table)?, self.scan(table).await?);
         while let Some(rows) = cursor.next(&self.context).await? {
             dml::verify_rows(&self.context, &rules, index, &rows).await.map_err(|mut error| {

@@ -33,7 +33,7 @@ pub(super) fn targets(context: &Context, target: &ReindexTarget) -> Result<Vec<(
         ReindexTarget::Database { name, is_system } => {
             let database = catalog.database();
             ensure!(name.is_empty() || *name == database.name, FEATURE_NOT_SUPPORTED, "can only reindex the currently open database");
-            ensure!(context.acts_as(&database.owner), INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
+            ensure!(context.acts_as(catalog.database_owner()), INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
             if *is_system { Vec::new() } else { all_in(None) }
         }
     };

@@ -176,7 +176,7 @@ impl Maintainer {
             let has_given_up = progress.failure.is_some_and(|(first, _)| first.elapsed() >= RETRY_DELAY_MAX);
             progress.pin = (!has_given_up).then(|| transaction.pin_history(position.source_storage, position.revision));
         }
-        let (catalog, mut is_settled) = (instance.catalog(&*instance.open(&self.database.name).await?, transaction).await?, true);
+        let (catalog, mut is_settled) = (instance.catalog(&instance.open_known(self.database.clone()), transaction).await?, true);
         let mut due = HashMap::<_, Vec<_>>::new();
         for position in &all {
             let (revision, keys) = position.changes(&catalog, transaction, 0).await?;
@@ -237,7 +237,8 @@ async fn attempt(instance: &Arc<Instance>, store: &sql_storage::Database, catalo
         let process_id = i32::MIN.wrapping_add_unsigned(SESSIONS.fetch_add(1, Ordering::Relaxed) % (1 << 30));
         let user = User { name, is_superuser, can_write: true };
         let options = vec![("application_name".to_owned(), "continuous materialized view".to_owned())];
-        let session = Session::connect(instance, Login { user, database: database.name.clone(), process_id, options }).await?;
+        let login = Login { user, database: database.name.clone(), process_id, options };
+        let session = Session::connect_in_background(instance, database.clone(), login).await?;
         let context = session.background_context(transaction.clone()).await?;
         context.scope.interrupt.run(Box::pin(advance(&context, position.clone()))).await
     };
