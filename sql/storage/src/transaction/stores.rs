@@ -120,9 +120,11 @@ impl Transaction {
         let (database, position, is_registered) = (&self.0.database, self.position_in(place), self.state().branch(place).is_registered);
         self.state().branch(place).needs_release = true;
         let (command, is_level_4) = (if frees_memory { "SQL.FORCESTAGE" } else { "SQL.STAGE" }, database.is_level_4());
+        // Decided once: without its catalog part the buffer may count as small, yet two parts are sent and need their tables held.
+        let is_large = writes.is_large();
         // The last part is applied at once, and every statement waits until the catalog is.
-        let catalog = if database.is_distributed() && writes.is_large() { writes.take_catalog_part() } else { None };
-        let tables = if is_level_4 && writes.is_large() { writes.tables(reads) } else { Vec::new() };
+        let catalog = if database.is_distributed() && is_large { writes.take_catalog_part() } else { None };
+        let tables = if is_level_4 && is_large { writes.tables(reads) } else { Vec::new() };
         let moves = writes.take_moves();
         let (mut parts, mut staged) = (writes.parts(is_level_4).chain(catalog), 0);
         let mut last = parts.next().unwrap_or_default();
