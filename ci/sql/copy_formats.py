@@ -189,7 +189,7 @@ class CopyFormats(unittest.TestCase):
             (pa.array([255], pa.uint8()), "smallint", "255"),
             (pa.array([2**32 - 1], pa.uint32()), "bigint", "4294967295"),
             (pa.array([2**64 - 1], pa.uint64()), "numeric", "18446744073709551615"),
-            (pa.array([-1], pa.timestamp("ns")), "timestamp", "1969-12-31 23:59:59.999999"),
+            (pa.array([-1], pa.timestamp("ns")), "timestamp", "1970-01-01 00:00:00"),
             (pa.array([86_400_001], pa.timestamp("ms", "UTC")), "date", "1970-01-02"),
             (pa.array([1500], pa.time32("ms")), "time", "00:00:01.5"),
             (pa.array([2.345]), "numeric(3, 1)", "2.3"),
@@ -202,8 +202,39 @@ class CopyFormats(unittest.TestCase):
         for column, declared, text in cases:
             self.create(f"other int default 5, v {declared}")
             file = to_file(pa.table({"ignored": [{"a": [1], "b": 2}], "v": column}))
-            self.assertEqual(load(self.ours, "t (v)", "format parquet", file), 1, declared)
+            self.assertEqual(load(self.ours, "t (v)", "format parquet, ignore_extra_columns", file), 1, declared)
             self.assertEqual(outcome(self.ours, "select other, v::text from t"), [(5, text)])
+
+    def test_nanoseconds_are_rounded_like_text(self) -> None:
+        nanos = [1, 499, 501, 999_999_500, 999_999_999, *range(500, 200_000, 1000)]
+        texts_given = "".join(f"1969-12-31 00:00:00.{count:09},00:00:00.{count:09}\n" for count in nanos)
+        columns = {"ts": pa.array([count - 86_400 * 10**9 for count in nanos], pa.timestamp("ns")), "tm": pa.array(nanos, pa.time64("ns"))}
+        self.reference.execute("create temp table t (ts timestamp, tm time)")
+        load(self.reference, "t", "format csv", texts_given.encode())
+        for is_int96 in (False, True):
+            self.create("ts timestamp, tm time")
+            load(self.ours, "t", "format parquet", to_file(pa.table(columns), use_deprecated_int96_timestamps=is_int96))
+            self.assertEqual(texts(self.ours, "table t order by 1"), texts(self.reference, "table t order by 1"))
+
+    def test_input_without_a_column_is_refused_by_name(self) -> None:
+        self.create("id int, p pair, ps pair[]")
+        for target, format_name, data, name in [
+            ("t (id)", "parquet", to_file(pa.table({"id": [1], "note": ["x"]})), "note"),
+            ("t (id)", "parquet", to_file(pa.table({"p": ["(1,y)"], "id": [1]})), "p"),
+            ("t", "jsonl", b'{"id": 1, "note": "x"}', "note"),
+            ("t", "jsonl", b'{"id": 2, "id": 1}', "id"),
+            ("t", "jsonl", b'{"id": 1, "p": {"x": 1, "z": 2}}', "z"),
+            ("t", "jsonl", b'{"id": 1, "ps": [[null, {"x": 1, "x": 2}]]}', "x"),
+        ]:
+            with self.subTest(data[:50]):
+                sql = f"copy {target} from stdin (format {format_name}, ignore_extra_columns off)"
+                with self.assertRaisesRegex(psycopg.errors.BadCopyFileFormat, f'"{name}"'), self.ours.cursor().copy(sql.encode()) as copy:
+                    copy.write(data)
+                self.assertEqual(load(self.ours, target, f"format {format_name}", data), "22P04")
+                self.assertEqual(load(self.ours, target, f"format {format_name}, ignore_extra_columns", data), 1)
+                self.assertEqual(outcome(self.ours, "delete from t returning id"), [(1,)])
+        self.assertEqual(load(self.ours, "t", "format csv, ignore_extra_columns", b""), "0A000")
+        self.assertEqual(load(self.ours, "t", "format jsonl, ignore_extra_columns maybe", b""), "42601")
 
     def test_values_that_do_not_fit(self) -> None:
         cases = [
@@ -281,11 +312,11 @@ class CopyFormats(unittest.TestCase):
     def test_json_lines_as_other_programs_write_them(self) -> None:
         self.create("id int, h hstore[]")
         data = '\ufeff{"id": 1, "ID": 5}\r\n{"id": 2, "h": [{"a": "1", "b": null}, "c=>2"]}\n'.encode()
-        self.assertEqual(load(self.ours, "t", "format jsonl", data), 2)
+        self.assertEqual(load(self.ours, "t", "format jsonl, ignore_extra_columns", data), 2)
         self.assertEqual(unload(self.ours, "t", "format jsonl"), b'{"id":1,"h":null}\n{"id":2,"h":[{"a": "1", "b": null},{"c": "2"}]}\n')
         self.ours.execute('alter table t add "userId" int')
         for line in (b'{"ID": 3}', b'{"userid": 3}'):
-            self.assertEqual(load(self.ours, "t", "format jsonl", line), "22P04", line)
+            self.assertEqual(load(self.ours, "t", "format jsonl, ignore_extra_columns", line), "22P04", line)
 
     def test_json_lines_match_postgresql(self) -> None:
         query = "select id, b, j, f, n, free, t, raw, d, ts, tz, iv, doc, m, p, ints, '{{1},{2}}'::int[] as grid from typed order by id"
@@ -306,7 +337,7 @@ class CopyFormats(unittest.TestCase):
         self.ours.execute("alter table t alter id drop not null")
         for line in lines:
             expected_rows = texts(self.reference, f"select * from json_populate_record(null::typed, '{line}')")
-            loaded = load(self.ours, "t", "format jsonl", f"\r\n{line}\r\n \r\n".encode())
+            loaded = load(self.ours, "t", "format jsonl, ignore_extra_columns", f"\r\n{line}\r\n \r\n".encode())
             self.assertEqual(texts(self.ours, "table t") if loaded == 1 else loaded.encode(), expected_rows, line)
             self.ours.execute("delete from t")
         for line in ("[1]", "null", '{"id": 1} {"id": 2}', '{"id":\n1}', '{"id": 1'):

@@ -18,6 +18,8 @@ const ROW_BYTES_MAX: usize = 16 << 20;
 const BINARY_SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
 const BINARY_TRAILER: &[u8] = b"\xff\xff";
 const END_MARKER: &[u8] = b"\\.";
+/// The option that lets a format with names have data for which the COPY has no column.
+const IGNORE_EXTRA_COLUMNS: &str = "ignore_extra_columns";
 /// Control characters with their letters in the text format.
 const ESCAPES: [(u8, u8); 6] = [(8, b'b'), (b'\t', b't'), (b'\n', b'n'), (11, b'v'), (12, b'f'), (b'\r', b'r')];
 
@@ -63,6 +65,7 @@ pub(crate) struct Layout {
     quote: u8,
     escape: u8,
     compression: Compression,
+    ignores_extra_columns: bool,
 }
 
 struct Options<'a>(BTreeMap<&'a str, &'a [String]>);
@@ -72,8 +75,16 @@ impl Options<'_> {
         match self.0.get(name) {
             None => Ok(None),
             Some([value]) => Ok(Some(value)),
-            Some([]) if name == "header" => Ok(Some("true")),
+            Some([]) if matches!(name, "header" | IGNORE_EXTRA_COLUMNS) => Ok(Some("true")),
             Some(_) => Err(Error::syntax(format!("{name} requires a parameter"))),
+        }
+    }
+
+    fn flag(&self, name: &str) -> Result<bool> {
+        match self.text(name)?.unwrap_or("false").to_ascii_lowercase().as_str() {
+            "false" | "off" | "0" => Ok(false),
+            "true" | "on" | "1" => Ok(true),
+            _ => Err(Error::syntax(format!("{name} requires a Boolean value"))),
         }
     }
 
@@ -124,7 +135,9 @@ impl Layout {
         let (null, delimiter) = (options.text("null")?.unwrap_or(null).into(), options.byte("delimiter", delimiter)?);
         let quote = options.byte("quote", b'"')?;
         let escape = options.byte("escape", quote)?;
-        let layout = Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape, compression };
+        let ignores_extra_columns = options.flag(IGNORE_EXTRA_COLUMNS)?;
+        let layout =
+            Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape, compression, ignores_extra_columns };
         given.iter().try_for_each(|(name, values)| layout.check_option(name, values, direction))?;
         layout.check_names()?;
         layout.check_characters().map(|()| layout)
@@ -148,6 +161,7 @@ impl Layout {
         let is_csv = self.format == Format::Csv;
         let applies = match name {
             "delimiter" | "null" | "header" if self.has_names() => false,
+            IGNORE_EXTRA_COLUMNS => self.has_names() && direction == Direction::From,
             "compression" => self.format == Format::Parquet && direction == Direction::To,
             "delimiter" | "null" if self.is_binary() => return Err(Error::syntax(format!("cannot specify {name} in BINARY mode"))),
             "encoding" if !values.concat().replace(['-', '_'], "").eq_ignore_ascii_case("utf8") => {
@@ -197,4 +211,9 @@ impl Layout {
             Ok(())
         }
     }
+}
+
+/// Refuses input that would be dropped.
+fn extra_data(message: String) -> Error {
+    Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message).with_hint("To leave it out, add the option IGNORE_EXTRA_COLUMNS.")
 }

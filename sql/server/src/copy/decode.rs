@@ -126,7 +126,7 @@ impl Decoder {
             if layout.format == Format::JsonLines {
                 let line = line.trim_start_matches('\u{feff}');
                 if !line.trim_ascii().is_empty() {
-                    return layout.convert(self.members.split(line)?, |json, ty| Datum::from_json(json, ty, env)).map(Some);
+                    return layout.convert(self.members.split(line)?, |json, ty| self.members.convert(json, ty, env)).map(Some);
                 }
             } else if !std::mem::take(&mut self.expects_header) {
                 return layout.convert(layout.split(line)?, |text, ty| Datum::from_text(&text, ty, env)).map(Some);

@@ -5,20 +5,34 @@ use std::fmt;
 
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use sql_types::{Datum, Env, Error, Function, Result, resolve_function, sqlstate};
+use sql_types::{Datum, Env, Error, Function, Result, Type, resolve_function, sqlstate};
 
-use super::Layout;
+use super::{Layout, extra_data};
 
 /// The position of each column, by its name and by its name in lower case.
 pub(super) struct Members {
     exact: HashMap<String, usize>,
     folded: HashMap<String, usize>,
+    ignores_extra: bool,
+}
+
+/// The members of a line.
+pub(super) struct Line<'a> {
+    /// The JSON text of each column.
+    values: Vec<Option<&'a str>>,
+    /// The first member that belongs to no column.
+    extra: Option<String>,
+    /// One of those that was probably meant for a missing column.
+    misspelled: Option<String>,
+    /// The first member that replaces the value of an earlier one.
+    repeated: Option<String>,
 }
 
 impl Members {
     pub(super) fn new(layout: &Layout) -> Self {
         let exact: HashMap<_, _> = layout.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), position)).collect();
-        Self { folded: exact.iter().map(|(name, position)| (name.to_lowercase(), *position)).collect(), exact }
+        let folded = exact.iter().map(|(name, position)| (name.to_lowercase(), *position)).collect();
+        Self { exact, folded, ignores_extra: layout.ignores_extra_columns }
     }
 
     /// The JSON text of each column that a line has.
@@ -27,33 +41,52 @@ impl Members {
         let members = parser.deserialize_map(self).and_then(|members| parser.end().map(|()| members));
         let invalid = |message: String| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
         match members.map_err(|cause| invalid("the line is not a JSON object".into()).with_detail(cause.to_string()))? {
-            (members, None) => Ok(members),
-            (_, Some(name)) => Err(invalid(format!("member {name:?} differs from the name of a column only in case"))),
+            Line { misspelled: Some(name), .. } => Err(invalid(format!("member {name:?} differs from the name of a column only in case"))),
+            Line { values, .. } if self.ignores_extra => Ok(values),
+            Line { extra: Some(name), .. } => Err(extra_data(format!("member {name:?} is not among the copied columns"))),
+            Line { repeated: Some(name), .. } => Err(extra_data(format!("member {name:?} has a second value"))),
+            Line { values, .. } => Ok(values),
         }
+    }
+
+    pub(super) fn convert(&self, json: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+        let value = Datum::from_json(json, ty, env)?;
+        if !self.ignores_extra
+            && let Some(name) = Datum::dropped_json_member(json, ty)?
+        {
+            return Err(extra_data(format!("member {name:?} is repeated, or is not a field of the composite type")));
+        }
+        Ok(value)
     }
 }
 
 impl<'de> Visitor<'de> for &Members {
-    /// The members, and the name of an ignored one that was probably meant for a missing column.
-    type Value = (Vec<Option<&'de str>>, Option<String>);
+    type Value = Line<'de>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut members, mut similar) = (vec![None; self.exact.len()], Vec::new());
+        let mut line = Line { values: vec![None; self.exact.len()], extra: None, misspelled: None, repeated: None };
+        let mut similar = Vec::new();
         while let Some(name) = map.next_key::<String>()? {
             match self.exact.get(&name) {
-                Some(position) => members[*position] = Some(map.next_value::<&RawValue>()?.get()),
+                Some(position) => {
+                    let value = map.next_value::<&RawValue>()?.get();
+                    if line.values[*position].replace(value).is_some_and(|earlier| earlier != value) {
+                        line.repeated.get_or_insert(name);
+                    }
+                }
                 None => {
                     map.next_value::<IgnoredAny>()?;
+                    line.extra.get_or_insert_with(|| name.clone());
                     similar.extend(self.folded.get(&name.to_lowercase()).map(|position| (*position, name)));
                 }
             }
         }
-        let misspelled = similar.into_iter().find(|(position, _)| members[*position].is_none());
-        Ok((members, misspelled.map(|(_, name)| name)))
+        line.misspelled = similar.into_iter().find(|(position, _)| line.values[*position].is_none()).map(|(_, name)| name);
+        Ok(line)
     }
 }
 

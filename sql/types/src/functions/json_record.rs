@@ -59,6 +59,33 @@ impl Datum {
     pub fn from_json(json: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
         convert(json, ty.base(), &Datum::Null, 0, env)
     }
+
+    /// The name of a member that [`Self::from_json`] drops, because a composite value has no such field or gets it twice.
+    /// The conversion must have succeeded, which limits the depth of the JSON.
+    #[doc(hidden)]
+    pub fn dropped_json_member(json: &str, ty: Type) -> Result<Option<String>> {
+        let ty = ty.base();
+        let element = if let Type::Array(element) = ty { element.base() } else { ty };
+        if element.attributes().is_none() {
+            return Ok(None);
+        }
+        let nested: Vec<_> = match (Shallow::parse(json)?, ty.attributes()) {
+            (Shallow::Object(members), Some(attributes)) => {
+                let mut unused: HashMap<_, _> = attributes.map(|attribute| (attribute.name.as_str(), attribute.ty)).collect();
+                let mut nested = Vec::new();
+                for (name, value) in members {
+                    let Some(field_type) = unused.remove(name.as_str()) else { return Ok(Some(name)) };
+                    nested.push((value, field_type));
+                }
+                nested
+            }
+            (Shallow::Array(items), None) => {
+                items.into_iter().map(|item| (item, if item.get().starts_with('[') { ty } else { element })).collect()
+            }
+            _ => return Ok(None),
+        };
+        nested.into_iter().find_map(|(value, ty)| Self::dropped_json_member(value.get(), ty).transpose()).transpose()
+    }
 }
 
 /// `dimensions` counts the enclosing arrays of the same value.

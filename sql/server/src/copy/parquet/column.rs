@@ -15,6 +15,8 @@ use crate::copy::ROW_BYTES_MAX;
 
 /// The Julian day of 1970-01-01.
 const JULIAN_EPOCH: i128 = 2_440_588;
+const SECOND_MICROS: i128 = 1_000_000;
+const SECOND_NANOS: i128 = 1_000_000_000;
 
 /// A value of a physical type.
 enum Stored<'a> {
@@ -104,7 +106,7 @@ impl Source {
             }
             (Stored::Integer(count, _), Meaning::Clock(nanos), ty) => {
                 let epoch = if ty == Type::Time { 0 } else { i128::from(EPOCH_DAYS) * i128::from(DAY_MICROS) };
-                let micros = i64::try_from((count * nanos).div_euclid(1000) - epoch).map_err(|_| out_of_range())?;
+                let micros = i64::try_from(round_to_micros(count * nanos) - epoch).map_err(|_| out_of_range())?;
                 Datum::from_binary(&micros.to_be_bytes(), ty)?
             }
             (Stored::Integer(number, _), ..) => (number as i64).into(),
@@ -116,6 +118,12 @@ impl Source {
         };
         cast(value, self.ty, self.target, env)
     }
+}
+
+/// Rounds the fraction of a second in floating point, as the input of text does, so that both give the same value for a tie.
+fn round_to_micros(nanos: i128) -> i128 {
+    let fraction = nanos.rem_euclid(SECOND_NANOS) as f64 / SECOND_NANOS as f64;
+    nanos.div_euclid(SECOND_NANOS) * SECOND_MICROS + (fraction * SECOND_MICROS as f64).round_ties_even() as i128
 }
 
 fn decimal(digits: i128, scale: usize, env: &dyn Env) -> Result<Datum> {

@@ -27,6 +27,7 @@ const CHUNK_METADATA: usize = 3;
 
 pub(crate) struct Reader {
     targets: Vec<(String, Type)>,
+    ignores_extra_columns: bool,
     env: Arc<dyn Env>,
     memory: Memory,
     received: Vec<u8>,
@@ -48,13 +49,14 @@ struct File {
 }
 
 impl File {
-    fn new(bytes: Bytes, targets: &[(String, Type)]) -> Result<Self> {
+    fn new(bytes: Bytes, targets: &[(String, Type)], ignores_extra_columns: bool) -> Result<Self> {
         let body = bytes.strip_prefix(MAGIC).and_then(|rest| rest.strip_suffix(MAGIC)).and_then(<[u8]>::split_last_chunk);
         let (body, length) = body.ok_or_else(|| damaged("it is truncated, and has no footer"))?;
         let start =
             body.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or_else(|| damaged("its footer is longer than the file"))?;
         let metadata = Struct::read(&mut &body[start..])?;
-        let (sources, rows_left) = (sources(metadata.list(SCHEMA), targets)?, metadata.number(FILE_ROW_COUNT)?);
+        let sources = sources(metadata.list(SCHEMA), targets, ignores_extra_columns)?;
+        let rows_left = metadata.number(FILE_ROW_COUNT)?;
         Ok(Self { sources, row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)), rows_left, bytes })
     }
 }
@@ -63,7 +65,17 @@ impl Reader {
     pub(crate) fn new(layout: &Layout, env: Arc<dyn Env>, memory: &Memory) -> Self {
         let targets = layout.columns.iter().map(|column| (column.name.clone(), column.ty)).collect();
         let (memory, file_memory) = (memory.clone(), memory.budget());
-        Self { targets, env, memory, received: Vec::new(), file_memory, file: None, columns: Vec::new(), rows_left: 0 }
+        Self {
+            targets,
+            ignores_extra_columns: layout.ignores_extra_columns,
+            env,
+            memory,
+            received: Vec::new(),
+            file_memory,
+            file: None,
+            columns: Vec::new(),
+            rows_left: 0,
+        }
     }
 
     pub(crate) fn push(&mut self, data: &[u8]) -> Result<()> {
@@ -85,7 +97,7 @@ impl Reader {
     pub(crate) fn next_row(&mut self) -> Result<Option<Row>> {
         let file = match &mut self.file {
             Some(file) => file,
-            unread => unread.insert(File::new(std::mem::take(&mut self.received).into(), &self.targets)?),
+            unread => unread.insert(File::new(std::mem::take(&mut self.received).into(), &self.targets, self.ignores_extra_columns)?),
         };
         while self.rows_left == 0 {
             self.columns.clear();

@@ -9,6 +9,7 @@ use sql_types::{CastContext, Error, Result, Type, can_cast, sqlstate};
 
 use super::thrift::Struct;
 use super::{DECIMAL_DIGITS_MAX, damaged};
+use crate::copy::extra_data;
 
 // The fields of `SchemaElement`.
 const PHYSICAL_TYPE: usize = 1;
@@ -52,9 +53,10 @@ pub(super) struct Source {
 }
 
 /// `elements` is the schema's tree in depth-first order.
-pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)]) -> Result<Vec<Source>> {
+pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)], ignores_extra: bool) -> Result<Vec<Source>> {
     let wanted: HashMap<_, _> = columns.iter().enumerate().map(|(index, (name, _))| (name.as_bytes(), index)).collect();
     let (mut found, mut leaves) = (Vec::from_iter(columns.iter().map(|_| None)), 0);
+    let mut first_extra = None;
     Struct::read(&mut elements)?;
     while !elements.is_empty() {
         let (position, mut path, mut pending) = (leaves, Vec::new(), 1usize);
@@ -65,7 +67,11 @@ pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)]) -> Result
             leaves += usize::from(children == 0 && element.integer(PHYSICAL_TYPE).is_some());
             path.extend((path.len() <= LIST_DEPTH_MAX).then_some(element));
         }
-        let Some(&index) = path[0].bytes(NAME).and_then(|name| wanted.get(name)) else { continue };
+        let own_name = path[0].bytes(NAME).ok_or_else(|| damaged("a column has no name"))?;
+        let Some(&index) = wanted.get(own_name) else {
+            first_extra.get_or_insert_with(|| String::from_utf8_lossy(own_name).into_owned());
+            continue;
+        };
         let (name, ty) = &columns[index];
         if found[index].replace(source(&path, position, name, *ty)?).is_some() {
             return Err(Error::new(sqlstate::AMBIGUOUS_COLUMN, format!("the Parquet file has two columns named \"{name}\"")));
@@ -75,7 +81,11 @@ pub(super) fn sources(mut elements: &[u8], columns: &[(String, Type)]) -> Result
         Error::new(sqlstate::UNDEFINED_COLUMN, format!("the Parquet file has no column \"{name}\""))
             .with_hint("List the columns to load after the table's name.")
     };
-    found.into_iter().zip(columns).map(|(source, (name, _))| source.ok_or_else(|| missing(name))).collect()
+    let sources = found.into_iter().zip(columns).map(|(source, (name, _))| source.ok_or_else(|| missing(name))).collect::<Result<_>>()?;
+    match first_extra {
+        Some(name) if !ignores_extra => Err(extra_data(format!("Parquet column {name:?} is not among the copied columns"))),
+        _ => Ok(sources),
+    }
 }
 
 fn source(path: &[Struct], position: usize, name: &str, column: Type) -> Result<Source> {
