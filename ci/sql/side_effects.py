@@ -24,6 +24,8 @@ TRACES = [
     "SELECT last_value, is_called FROM counter",
     "other:SELECT array_agg(id ORDER BY id) FROM job WHERE id NOT IN (SELECT id FROM job FOR UPDATE SKIP LOCKED)",
 ]
+# Those that the session reads itself. Another one would wait for its DDL.
+OWN_TRACES = TRACES[:3]
 CLEANUP = ["ROLLBACK", "SELECT pg_advisory_unlock_all()", "ALTER SEQUENCE counter RESTART"]
 EFFECTS = ["pg_try_advisory_lock(id)", "visit(id)", "nextval('counter') > 0"]
 # Queries of one column, in which `{effect}` is a condition on `id`.
@@ -178,6 +180,62 @@ class SideEffects(unittest.TestCase):
                 sql = f"WITH changed AS ({change} RETURNING *) {reader}"
                 self.compare(["BEGIN", "SAVEPOINT s", sql, "SELECT jobs()", *TRACES, "ROLLBACK TO s"])
 
+    def test_dml_in_with_shares_its_table_with_other_parts(self) -> None:
+        changes = [
+            "UPDATE job SET state = 1 WHERE id < 5",
+            "DELETE FROM job WHERE id < 5",
+            "INSERT INTO job VALUES (-1), (-2), (-3)",
+        ]
+        merge = "MERGE INTO job USING (SELECT abs(id) AS other FROM changed) source ON id = other"
+        readers = [
+            "UPDATE job SET state = 2 WHERE id < 9 AND EXISTS (TABLE changed) RETURNING id",
+            "UPDATE job SET state = 10 + (SELECT count(*) FROM changed) WHERE id < 9 RETURNING id",
+            "DELETE FROM job WHERE id < 4 RETURNING id, (SELECT count(*) FROM changed)",
+            "INSERT INTO job SELECT id + 1, 5 FROM changed",
+            "INSERT INTO job SELECT id + 1, 5 FROM changed ON CONFLICT (id) DO UPDATE SET state = 6",
+            "INSERT INTO job SELECT id - 1, 5 FROM changed ON CONFLICT DO NOTHING",
+            "INSERT INTO job VALUES (2) ON CONFLICT (id) DO UPDATE SET state = 10 + (SELECT count(*) FROM changed)",
+            ", same AS (TABLE changed) UPDATE job SET state = 2 WHERE id < 9 AND EXISTS (TABLE same)",
+            ", last AS (UPDATE job SET state = 3 WHERE id < 4) TABLE changed LIMIT 1",
+            "SELECT id FROM job WHERE id < 6 AND EXISTS (TABLE changed) FOR UPDATE",
+            f"{merge} WHEN MATCHED THEN UPDATE SET state = 7 WHEN NOT MATCHED THEN INSERT VALUES (100 + other)",
+        ]
+        for change, reader in itertools.product(changes, readers):
+            with self.subTest(change, reader=reader):
+                self.compare(["BEGIN", f"WITH changed AS ({change} RETURNING *) {reader}", "SELECT * FROM job WHERE id < 9 ORDER BY id"])
+
+    def test_triggers_and_defaults_observe_dml_in_with(self) -> None:
+        note = "INSERT INTO log (id) SELECT TG_ARGV[0]::int + count(*) FROM job; RETURN coalesce(NEW, OLD)"
+        setup = f"""CREATE TABLE done (id int, n int8); CREATE FUNCTION jobs() RETURNS int8 LANGUAGE sql AS 'SELECT count(*) FROM job';
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {note}; END$$"""
+        trigger = "CREATE TRIGGER t {} EXECUTE FUNCTION note({});"
+        observers = [
+            "ALTER TABLE done ALTER n SET DEFAULT jobs()",
+            "ALTER TABLE done ADD CHECK (visit(jobs()::int))",
+            trigger.format("BEFORE INSERT ON done FOR EACH ROW", 100),
+            trigger.format("BEFORE INSERT ON done", 100),
+            trigger.format("AFTER INSERT ON done FOR EACH ROW", 100) + trigger.format("AFTER INSERT ON job FOR EACH ROW", 200),
+            "ALTER TABLE done ALTER n SET DEFAULT nextval('counter'); ALTER TABLE job ALTER state SET DEFAULT nextval('counter')",
+        ]
+        readers = [
+            "INSERT INTO done (id) SELECT id FROM added",
+            "MERGE INTO done USING added ON false WHEN NOT MATCHED THEN INSERT (id) VALUES (added.id)",
+        ]
+        self.compare([setup])
+        for observer, reader in itertools.product(observers, readers):
+            with self.subTest(observer, reader=reader):
+                sql = f"WITH added AS (INSERT INTO job (id) VALUES (-1), (-2), (-3) RETURNING id) {reader}"
+                self.compare(["BEGIN", observer, sql, "TABLE done ORDER BY id", *OWN_TRACES, "ROLLBACK"])
+
+    def test_statement_triggers_fire_once_for_all_parts(self) -> None:
+        setup = """CREATE FUNCTION first() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM visit(0); RETURN NULL; END';
+            CREATE FUNCTION last() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM visit(count(*)::int) FROM added; RETURN NULL; END';
+            CREATE TRIGGER first BEFORE INSERT ON job EXECUTE FUNCTION first();
+            CREATE TRIGGER last AFTER INSERT ON job REFERENCING NEW TABLE added EXECUTE FUNCTION last()"""
+        for source in ["VALUES (-9)", "SELECT id - 10 FROM a"]:
+            sql = f"WITH a AS (INSERT INTO job VALUES (-1), (-2) RETURNING id) INSERT INTO job {source}"
+            self.compare(["BEGIN", setup, sql, *OWN_TRACES, "ROLLBACK"])
+
     def test_a_routine_opens_a_cursor_on_its_own_writes(self) -> None:
         body = "UPDATE job SET state = 7 WHERE id = 3; OPEN c FOR SELECT id FROM job WHERE state = 7 FOR UPDATE; FETCH c INTO n"
         self.compare(["BEGIN", *function(body, "c refcursor;")])
@@ -228,6 +286,36 @@ class SideEffects(unittest.TestCase):
             self.assertEqual(result.result(), [(True, 1)])
         session.execute("SELECT pg_advisory_unlock(1)")
         self.assertFalse(holds_advisory_lock(observer))
+
+    def restarted(self, sql: str) -> Any:
+        """The result of a statement that takes advisory lock 1, and then has to start again when it uses the sequence `late`."""
+        session, other = self.sessions[0]
+        other.execute("CREATE SEQUENCE IF NOT EXISTS late")
+        session.execute("SELECT pg_advisory_unlock_all()")
+        other.execute("BEGIN; ALTER SEQUENCE late INCREMENT 2")
+        with ThreadPoolExecutor(1) as pool, self.ours.connect() as observer:
+            result = pool.submit(outcome, session, sql)
+            wait_for("the advisory lock", lambda: holds_advisory_lock(observer))
+            other.execute("COMMIT")
+            return result.result()
+
+    def test_a_restarted_statement_sees_nothing_of_its_first_attempt(self) -> None:
+        session, _ = self.sessions[0]
+        restart = "pg_try_advisory_lock(1) AND nextval('late') > 0"
+        session.execute("SELECT nextval('counter')")
+        sql = f"SELECT currval('counter'), lastval(), nextval('counter') > 1, {restart}"
+        self.assertEqual(self.restarted(sql), [(1, 1, True, True)])
+        notices: list[object] = []
+        session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        session.execute("CREATE FUNCTION loud() RETURNS bool LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE 'once'; RETURN true; END$$")
+        self.assertEqual((self.restarted(f"DO $$BEGIN PERFORM loud(), {restart} FROM job LIMIT 1; END$$"), notices), ("DO", ["once"]))
+        self.assertEqual(outcome(session, "SELECT pg_advisory_unlock(1), pg_advisory_unlock(1)"), [(True, False)])
+
+    def test_a_statement_that_has_moved_a_cursor_is_not_restarted(self) -> None:
+        session, _ = self.sessions[0]
+        session.execute("DECLARE c CURSOR WITH HOLD FOR SELECT id FROM job ORDER BY id")
+        session.execute(function("FETCH c INTO n", "c refcursor := 'c';")[0])
+        self.assertEqual(self.restarted("SELECT f(), pg_try_advisory_lock(1), nextval('late')"), "40001")
 
 
 def holds_advisory_lock(observer: Connection) -> bool:

@@ -4,10 +4,11 @@
 //! subquery would hide its consumer by being computed in full. While a statement runs on demand, such a subquery is a stream instead.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use sql_planner::{Budget, Query, Subquery};
+use sql_planner::{Budget, Query, Subquery, SubqueryKind};
 use sql_types::{Datum, Result};
 
 use crate::plan::QueryPlan;
@@ -19,6 +20,8 @@ use crate::{Context, Row, RowStream, Rows, lock};
 pub(crate) struct OnDemand {
     /// By the address of the subquery.
     spools: Mutex<HashMap<usize, Arc<Spool>>>,
+    /// Whether some of them change rows when they are read.
+    has_writers: AtomicBool,
 }
 
 /// The rows of an uncorrelated subquery, which are computed once for all its readers.
@@ -37,6 +40,7 @@ struct Progress {
 impl OnDemand {
     /// Makes `rows` the result of a data-modifying `WITH` query. Returns another reader of them.
     pub(crate) fn provide(&self, subquery: &Arc<Subquery>, rows: RowStream, budget: Budget) -> RowStream {
+        self.has_writers.store(true, Ordering::Relaxed);
         let spool = Spool::new(subquery, rows, budget);
         lock(&self.spools).insert(Arc::as_ptr(subquery).addr(), spool.clone());
         spool.read()
@@ -74,9 +78,10 @@ impl Context {
     pub fn rows_on_demand(&self, subquery: &Arc<Subquery>, outer: &[Datum]) -> Option<RowStream> {
         let on_demand = lock(&self.on_demand).upgrade()?;
         let address = Arc::as_ptr(subquery).addr();
-        if !subquery.side_effects().any() {
-            // It may stand for a statement whose rows were provided.
-            return lock(&on_demand.spools).get(&address).cloned().map(Spool::read);
+        // A `WITH` query without side effects of its own may read one that changes rows.
+        let may_write = on_demand.has_writers.load(Ordering::Relaxed) && subquery.kind == SubqueryKind::Rows && outer.is_empty();
+        if !may_write && !subquery.side_effects().any() {
+            return None;
         }
         if !outer.is_empty() {
             return Some(self.run_when_read(subquery.query.instantiate(&subquery.outer, outer)));

@@ -11,7 +11,7 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Function, Result, Type};
 
 use crate::access::AccessPath;
-use crate::dml::{Compound, Handoff, Insert, Merge, Modify, copied_columns};
+use crate::dml::{Handoff, Insert, Merge, Modify, copied_columns, must_interleave};
 use crate::explain::Stage;
 use crate::lookup::Lookup;
 use crate::on_demand::OnDemand;
@@ -40,7 +40,7 @@ pub(crate) struct Plan {
     operation: Operation,
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
     ctes: Vec<(Arc<Operation>, Option<Arc<Subquery>>)>,
-    /// See [`Compound::must_interleave`].
+    /// See [`must_interleave`].
     is_interleaved: bool,
     generation: u64,
     scan_methods: crate::access::ScanMethods,
@@ -75,23 +75,22 @@ impl Plan {
         let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
         let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty) || *ty == Type::Numeric);
         let statements = bound.modifying_ctes.iter().map(|cte| &cte.statement).chain([&bound.statement]);
-        // The target of `MERGE` is not among those of the statements.
-        let is_interleaved = merge.is_none() && Compound::must_interleave(catalog, statements.clone());
         let effects = statements
             .map(BoundStatement::side_effects)
             .chain(checks.iter().map(|checks| SideEffects::of_checks(checks)))
             .chain(merge.iter().map(|merge| merge.side_effects()))
             .collect();
+        let merge_target = merge.as_ref().map(|merge| merge.table.oid);
+        let is_interleaved = must_interleave(catalog, &bound.modifying_ctes, &bound.statement, merge_target, effects)?;
         let mut checks = checks.into_iter();
         let ctes = bound.modifying_ctes.into_iter().map(|cte| {
-            let is_streamed = is_interleaved && cte.result.is_some();
-            let operation = Operation::new(catalog, cte.statement, checks.next().unwrap_or_default(), is_streamed)?;
+            let operation = Operation::new(catalog, cte.statement, checks.next().unwrap_or_default(), is_interleaved)?;
             Ok((Arc::new(operation), cte.result))
         });
         let (ctes, checks) = (ctes.collect::<Result<Vec<_>>>()?, checks.next().unwrap_or_default());
         let operation = match (bound.statement, merge) {
             (BoundStatement::Query(query), Some(merge)) => Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?)),
-            (statement, _) => Operation::new(catalog, statement, checks, false)?,
+            (statement, _) => Operation::new(catalog, statement, checks, is_interleaved)?,
         };
         let mut indexes = bound.accesses.iter().filter_map(|access| catalog.table(access.relation)).flat_map(|table| &table.indexes);
         let matches_literals = indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
@@ -198,7 +197,7 @@ impl Plan {
 
     async fn execute(&self, context: &Context, demand: Demand) -> Result<(&'static str, u64, Rows)> {
         let may_stop = demand != Demand::All && matches!(self.operation, Operation::Query { .. });
-        let is_on_demand = self.effects.forbid_batches() || (self.effects.locks && may_stop);
+        let is_on_demand = self.is_interleaved || self.effects.forbid_batches() || (self.effects.locks && may_stop);
         let on_demand = is_on_demand.then(|| context.begin_on_demand());
         let (command, count, rows) = if self.ctes.is_empty() {
             self.operation.run(context, demand).await?
@@ -274,9 +273,9 @@ impl Plan {
 }
 
 impl Operation {
-    fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>, is_streamed: bool) -> Result<Self> {
+    fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>, is_interleaved: bool) -> Result<Self> {
         // A call may observe the rows that the statement has written so far.
-        let is_row_wise = is_streamed || (statement.side_effects() | SideEffects::of_checks(&checks)).calls;
+        let is_row_wise = is_interleaved || (statement.side_effects() | SideEffects::of_checks(&checks)).calls;
         Ok(match statement {
             BoundStatement::Query(query) => Self::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() },
             BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert, checks, is_row_wise)?)),

@@ -2,39 +2,28 @@
 //!
 //! All parts read one snapshot. A row that one part has changed is skipped by the others, and foreign keys are checked after the last.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use sql_planner::BoundStatement;
+use sql_planner::objects::Event;
+use sql_planner::schema::Oid;
 use sql_types::Result;
 
 use super::foreign_keys::{KeyChanges, enforce};
-use crate::{Catalog, Context, lock};
+use super::triggers::Transitions;
+use crate::{Context, lock};
 
 #[derive(Default)]
 pub(crate) struct Compound {
     pub(super) written: Mutex<HashSet<Bytes>>,
     pub(super) key_changes: Mutex<Vec<KeyChanges>>,
+    /// The kinds of change that have begun in each table. Its statement triggers fire once for all parts, with all their rows.
+    pub(super) begun: Mutex<BTreeMap<(Oid, Event), Option<Transitions>>>,
 }
 
 impl Compound {
-    /// Whether a part must change each row only when a later one reads it, because a call in the reader could observe the order.
-    pub(crate) fn must_interleave<'a>(catalog: &Catalog, parts: impl Iterator<Item = &'a BoundStatement> + Clone) -> bool {
-        if !parts.clone().skip(1).any(|part| part.side_effects().calls) {
-            return false;
-        }
-        let mut targets = parts.filter_map(|part| match part {
-            BoundStatement::Query(_) => None,
-            BoundStatement::Insert(insert) => Some(insert.table.oid),
-            BoundStatement::Update(update) => Some(update.target.table.oid),
-            BoundStatement::Delete(delete) => Some(delete.target.table.oid),
-        });
-        // In one table, a part could replace a row between the moments at which another reads and writes it.
-        let mut roots = HashSet::new();
-        targets.all(|table| roots.insert(catalog.objects().ancestors(table).last()))
-    }
-
     pub(crate) async fn finish(&self, context: &Context) -> Result<()> {
         let changes = std::mem::take(&mut *lock(&self.key_changes));
         enforce(context, changes).await?;
@@ -43,6 +32,11 @@ impl Compound {
 }
 
 impl Context {
+    /// The compound statement, unless it is a foreign key's action that is changing rows.
+    pub(super) fn running_parts(&self) -> Option<&Compound> {
+        self.compound.get().filter(|_| !self.is_cascading.load(Ordering::Relaxed))
+    }
+
     /// Whether a part of a compound statement has changed the row with this key.
     pub(crate) fn has_written(&self, key: &[u8]) -> bool {
         self.compound.get().is_some_and(|compound| lock(&compound.written).contains(key))

@@ -7,7 +7,7 @@ use sql_planner::effects::{self, MergeAction, RowCheck, Subject};
 use sql_planner::objects::Event;
 use sql_planner::{Assignment, Query};
 use sql_storage::{LockMode, LockWait};
-use sql_types::{Datum, Result};
+use sql_types::{Datum, Error, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target, assign, assigned_columns};
@@ -70,7 +70,9 @@ impl Merge {
             return Ok(false);
         }
         let Some((event, _)) = self.choose(context, row, true).await? else { return Ok(true) };
-        ensure!(changed.insert(key), CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time");
+        if !changed.insert(key) || target.is_changed_by_other_part(row)? {
+            return Err(affected_twice());
+        }
         target.require_unwritten(row)?;
         let mode = if *event == Event::Delete { LockMode::Update } else { LockMode::NoKeyUpdate };
         let Some(old) =
@@ -81,6 +83,10 @@ impl Merge {
         };
         if let Some((event, assignments)) = self.choose(context, &old, true).await? {
             let new = if *event == Event::Update { Some(assign(context, &self.rules, assignments, &old).await?) } else { None };
+            // The action's expressions may have run a `WITH` query.
+            if target.is_changed_by_other_part(&old)? {
+                return Err(affected_twice());
+            }
             target.check(if new.is_some() { Subject::ToUpdate } else { Subject::ToDelete }, &old).await?;
             if new.is_none() {
                 context.transaction().lock_keys(&[crate::layout::row_key(table, &old)?], LockMode::Update, LockWait::Block).await?;
@@ -98,4 +104,8 @@ impl Merge {
         }
         Ok(None)
     }
+}
+
+fn affected_twice() -> Error {
+    error!(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
 }

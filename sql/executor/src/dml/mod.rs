@@ -11,6 +11,7 @@ mod exclusion;
 mod foreign_keys;
 mod handoff;
 mod insert;
+mod interleaving;
 mod merge;
 mod modify;
 mod target;
@@ -28,6 +29,7 @@ pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, v
 pub(crate) use self::foreign_keys::Link;
 pub(crate) use self::handoff::Handoff;
 pub(crate) use self::insert::Insert;
+pub(crate) use self::interleaving::must_interleave;
 pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;
 use self::target::Target;

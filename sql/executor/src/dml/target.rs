@@ -34,7 +34,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Fires the `BEFORE` statement triggers.
+    /// Fires the `BEFORE` statement triggers, unless another part of the statement has.
     pub(super) fn new(
         context: &Context,
         rules: Arc<Rules>,
@@ -43,13 +43,22 @@ impl Target {
         assigned: Vec<usize>,
     ) -> Result<Self> {
         let keeps_rows = rules.triggers.iter().any(|trigger| trigger.needs_transitions());
-        let events = events.iter().map(|event| (*event, keeps_rows.then(Transitions::default))).collect();
+        let mut events: Vec<_> = events.iter().map(|event| (*event, keeps_rows.then(Transitions::default))).collect();
+        let mut continued = Vec::new();
+        if let Some(compound) = context.running_parts() {
+            let mut begun = lock(&compound.begun);
+            for (event, transitions) in &mut events {
+                let key = (rules.table.oid, *event);
+                continued.extend(begun.contains_key(&key).then_some(*event));
+                *transitions = begun.entry(key).or_insert_with(|| transitions.clone()).clone();
+            }
+        }
         let assigned =
             assigned.into_iter().filter(|_| !rules.is_plain()).map(|position| rules.table.columns[position].name.clone()).collect();
         context.session().variables().writing.push(rules.table.oid);
         let target =
             Self { context: context.shared(), rules, checks, events, assigned, writers: BTreeMap::new(), budget: context.budget() };
-        for (event, _) in &target.events {
+        for (event, _) in target.events.iter().filter(|(event, _)| !continued.contains(event)) {
             context.fire_before(&target.rules, target.occasion(*event, None), None)?;
         }
         Ok(target)
@@ -138,6 +147,13 @@ impl Target {
     pub(super) async fn change_claimed(&mut self, edits: Vec<(Row, Option<Row>)>, returning: &mut Returning<'_>) -> Result<()> {
         let (mut batch, mut batch_rules) = (Vec::with_capacity(edits.len()), self.rules.clone());
         for (old, new) in edits {
+            if self.context.writes_on_demand() {
+                // Computing the new row may have run another part of the statement, and the first change of a row wins.
+                self.writers.values_mut().for_each(|writer| writer.claimed.clear());
+                if self.is_changed_by_other_part(&old)? {
+                    continue;
+                }
+            }
             let rules = self.holder_of(&old)?;
             self.enter(&rules).await;
             let sees_earlier_rows = self.rules.is_row_wise || (rules.checks_see_rows && new.is_some());
@@ -172,6 +188,11 @@ impl Target {
         }
         let catalog = self.context.catalog();
         catalog.rules(catalog.table_of_row(&layout::row_key(&self.rules.table, row)?).map_or(0, |table| table.oid))
+    }
+
+    pub(super) fn is_changed_by_other_part(&self, row: &Row) -> Result<bool> {
+        let is_stored = self.rules.table.view().is_none();
+        Ok(is_stored && self.context.compound.get().is_some() && self.context.has_written(&layout::row_key(&self.rules.table, row)?))
     }
 
     /// Fails if a trigger or function has written a row that the statement has found in its snapshot.
@@ -282,6 +303,9 @@ impl Target {
 
     /// Queues the `AFTER` statement triggers, and returns the keys that have yet to be checked.
     pub(super) fn end(self) -> Result<Vec<KeyChanges>> {
+        if self.context.running_parts().is_some() {
+            self.events.iter().for_each(|(event, _)| self.context.cancel_statement_triggers(self.rules.table.oid, *event));
+        }
         self.events.iter().rev().try_for_each(|(event, _)| self.context.queue_after(&self.rules, self.occasion(*event, None), None))?;
         Ok(self.writers.into_values().map(|writer| writer.key_changes).filter(|changes| !changes.is_empty()).collect())
     }

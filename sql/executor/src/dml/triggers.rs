@@ -139,6 +139,12 @@ impl Context {
         Ok(())
     }
 
+    /// Forgets the `AFTER` statement triggers that an earlier part of the statement has queued, so that they fire after the last.
+    pub(super) fn cancel_statement_triggers(&self, table: Oid, event: Event) {
+        let is_per_row = |call: &TriggerCall| call.old.is_some() || call.new.is_some();
+        lock(&self.after).calls.retain(|call| is_per_row(call) || call.table.oid != table || call.event != event);
+    }
+
     /// Fires or postpones the statement's `AFTER` triggers.
     pub(crate) fn fire_after(&self) -> Result<()> {
         let AfterEvents { calls, budget: _reserved } = std::mem::take(&mut *lock(&self.after));

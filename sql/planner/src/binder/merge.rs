@@ -30,7 +30,6 @@ impl Binder<'_> {
             (destination.named.view().is_some(), "MERGE into a view"),
             (merge.with_clause.as_ref().is_some_and(|with| with.recursive), "WITH RECURSIVE in MERGE"),
         ])?;
-        self.at_top_level = false;
         self.define_ctes(merge.with_clause.as_ref(), merge)?;
         let source = self.joined_relations(scope, std::slice::from_ref(&merge.source_relation))?;
         let mut condition = Expr::and(Vec::from_iter(self.condition(&merge.join_condition, "JOIN/ON")?));
