@@ -210,7 +210,7 @@ class Continuous(unittest.TestCase):
     def test_failures_are_shown_and_retried(self) -> None:
         self.ours.execute("create role ann; create role bob; grant create on schema public to ann; grant select on t to ann; set role ann")
         create(self.ours, "v", "select sum(10 / i) from t")
-        self.ours.execute("reset role")
+        self.ours.execute("create view over_v as table v; grant select on v to bob; reset role")
         for breaking, code, mending in [
             ("insert into t (id, i) values (1, 0)", "22012", "update t set i = 5"),
             ("revoke select on t from ann; update t set i = 2", "42501", "grant select on t to ann"),
@@ -220,12 +220,33 @@ class Continuous(unittest.TestCase):
             self.ours.execute(breaking.encode())
             wait_for("a failure", lambda: status(self.ours, "state") == [("failed",)])
             self.assertEqual(status(self.ours, "left(last_error, 5), pending_rows, lag > '0'"), [(code, 1, True)])
-            self.assertEqual(outcome(self.ours, "table v"), before)
+            for reader in ("table v", "table over_v", "create table copied as table v", "do 'begin perform from v; end'"):
+                self.assertEqual(outcome(self.ours, reader), "55000", reader)
+            self.assertIn(code, run(self.ours, "table v")[1])
+            with self.ours.transaction():
+                self.ours.execute("set local corewheel.read_failed_views = on")
+                self.assertEqual(outcome(self.ours, "table v"), before)
             self.ours.execute("set role bob")
             self.assertEqual(status(self.ours, "state, last_error"), [("failed", None)])
+            refusal, message = run(self.ours, "table v")
+            self.assertEqual((refusal, code in message), (b"55000", False))
             self.ours.execute(f"reset role; {mending}".encode())
             catch_up(self.ours)
         self.assertEqual(outcome(self.ours, "table v"), [(10,)])
+
+    def test_a_failure_that_a_full_server_cannot_store_is_shown(self) -> None:
+        create(self.ours, "v", "select count(*) from t")
+        with self.server.engine.client() as engine:
+            with self.paused():
+                self.ours.execute("insert into t (id) values (1)")
+                engine.call("CONFIG", "SET", "maxmemory", 1)
+            try:
+                wait_for("a failure", lambda: status(self.ours, "state, left(last_error, 5)") == [("failed", "53200")])
+                self.assertEqual(outcome(self.ours, "table v"), "55000")
+            finally:
+                engine.call("CONFIG", "SET", "maxmemory", 0)
+        self.ours.execute("refresh materialized view v")
+        self.assertEqual(outcome(self.ours, "table v"), [(1,)])
 
     def test_a_stuck_view_does_not_delay_another_owner(self) -> None:
         self.ours.execute("create role cat; grant create on schema public to cat; grant select on t to cat; set role cat")

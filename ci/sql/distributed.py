@@ -109,6 +109,7 @@ class OneServer(unittest.TestCase):
         self.assertEqual(outcome(ann, "SELECT count(*), count(rows), count(bytes) FROM corewheel.placement"), [(4, 0, 0)])
         self.db.execute("ALTER TABLE t_0 OWNER TO ann")
         self.assertEqual([outcome(ann, f"ALTER TABLE {table} SET TABLESPACE main") for table in ("t", "t_0")], ["42501", "42501"])
+        self.assertEqual(outcome(ann, "SELECT pg_accept_split_transactions()"), "42501")
 
     def test_a_deadlock_across_stores_fails_the_younger_transaction(self) -> None:
         other, (first, second) = self.connect(), (f"UPDATE t SET v = v + 1 WHERE k = {self.key(number)}" for number in (0, 1))
@@ -191,6 +192,10 @@ class OneServer(unittest.TestCase):
         self.engine("CONFIG", "SET", "durability", "none")
         self.db.execute(partitioned("CREATE TABLE u (k int)", 4))
         self.assertEqual(self.commands("INSERT INTO u SELECT k FROM t"), {"commit"})
+        self.assertEqual([outcome(self.db, sql) for sql in ("UPDATE t SET v = 1", "TRUNCATE t")], ["55000", "55000"])
+        self.assertEqual(outcome(self.db, "UPDATE t SET v = v + 1 WHERE k = 1"), "UPDATE 1")
+        self.db.execute("SET corewheel.allow_non_atomic_commits = on; UPDATE t SET v = v + 1")
+        self.assertEqual(outcome(self.db, "SELECT sum(v) FROM t"), [(101,)])
 
     def test_dropping_a_database_deletes_all_its_stores(self) -> None:
         self.db.execute("CREATE DATABASE gone")
@@ -244,6 +249,34 @@ class Groups(unittest.TestCase):
             cluster.first.nodes[0].start()
             self.assertEqual(outcome(db, "SELECT sum(v) FROM t"), [(100,)])
             self.assertEqual(sorted(cluster.map()["pins"].values()), ["g1", "main"])
+            self.check_lost_commits(cluster, endpoints[0])
+
+    def check_lost_commits(self, cluster: ShardedCluster, endpoint: Endpoint) -> None:
+        """The group that has the partition `t_1` is replaced from an older backup."""
+
+        def warnings(sql: str = "SELECT count(*) FROM t") -> list[str]:
+            details: list[str] = []
+            with endpoint.connect() as session:
+                session.add_notice_handler(lambda notice: details.append(str(notice.message_detail)))
+                session.execute(sql)
+            return details
+
+        backup = self.enterContext(tempfile.TemporaryDirectory())
+        [lost] = cluster.groups["g1"].nodes
+        [replacement] = (group := cluster.create_group("g1")).nodes
+        for tool in (["backup", "create", "--dir", lost.dir, "--to", backup], ["restore", "--from", backup, "--dir", replacement.dir]):
+            subprocess.run([os.environ["COREWHEEL"], *map(str, tool)], capture_output=True, check=True)
+        self.assertEqual(warnings("UPDATE t SET v = v + 1") + warnings(), [])
+        lost.kill()
+        self.addCleanup(group.__exit__, None, None, None)
+        replacement.start()
+        wait_for("the replacement", lambda: replacement.call("REPLICASET", "FORCE-RECOVER", replacement.status()["id"]))
+        self.assertRegex(wait_for("the warning", warnings)[0], "missing from t_1, (t_2, )?and present in")
+        # Later commits do not hide the loss.
+        self.assertEqual(len(warnings("UPDATE t SET v = v + 1")), 1)
+        with endpoint.connect() as db:
+            self.assertEqual([outcome(db, "SELECT pg_accept_split_transactions()") for _ in range(2)], [[(True,)], [(False,)]])
+        self.assertEqual(warnings(), [])
 
 
 class Slow(unittest.TestCase):

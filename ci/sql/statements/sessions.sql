@@ -32,3 +32,19 @@ delete from t; fetch c; fetch 2 from c; fetch prior from c; move 1 in c; fetch a
 fetch first c; fetch relative 9 c; commit; fetch c; fetch h; close h; close h;
 begin; create table ids as select txid_current(); select txid_current = txid_current() from ids; commit; select txid_current < txid_current() from ids;
 begin; savepoint s; set transaction read only; release s; show transaction_read_only; rollback;
+-- The first query, and a savepoint, fix the transaction's modes
+begin read only; select 1; set transaction read write; rollback; begin read only; select 1; begin read write; rollback;
+begin read only; select set_config('transaction_read_only', 'off', true); rollback;
+begin read only; do $$ begin set transaction read write\; end $$; rollback;
+begin read only; savepoint s; set transaction_read_only = off; rollback to s; release s; set transaction read write; delete from ids; rollback;
+begin read only; show lock_timeout; lock t in access share mode; set constraints all deferred; set transaction read write; delete from ids; rollback;
+begin; select 1; set transaction read write; set transaction read only; set transaction read only; set transaction read write; rollback;
+begin read only; savepoint s; select 1; rollback to s; release s; set transaction read write; rollback;
+begin read only; select 1; commit and chain; set transaction read write; rollback;
+begin read only; select 1; reset transaction_read_only; show transaction_read_only; rollback;
+begin; savepoint s; set transaction isolation level read committed; set transaction isolation level serializable; rollback;
+begin; select 1; set transaction isolation level read committed; set transaction isolation level read uncommitted; rollback;
+begin; prepare early as select 1; set transaction isolation level serializable; rollback;
+begin; set transaction deferrable; select 1; set transaction deferrable; rollback; begin; savepoint s; set transaction not deferrable; rollback;
+do $$ begin commit\; set transaction isolation level serializable, deferrable\; perform from ids\; end $$;
+do $$ begin commit\; perform from ids\; set transaction deferrable\; end $$;

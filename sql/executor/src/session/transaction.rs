@@ -48,11 +48,13 @@ impl Session {
 
     /// Commits the implicit transaction, if there is one.
     pub async fn sync(&mut self) -> Result<()> {
+        let has_run_statement = self.open.is_some();
         if self.status() != Status::Idle {
             self.scope.transaction.release_snapshot();
         }
         let result = if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) };
-        if self.scope.session.database.store.is_distributed() {
+        // Drivers drop a warning that arrives while they connect.
+        if has_run_statement && self.scope.session.database.store.is_distributed() {
             self.warn_of_splits().await;
         }
         let session = &self.scope.session;

@@ -94,7 +94,7 @@ impl Database {
         if let Ok(_checking) = tokio::time::timeout(CHECK_WAIT, monitor.checking.lock()).await {
             match self.find_splits().await {
                 Ok((splits, is_settled)) => {
-                    self.publish(splits);
+                    self.publish(splits, is_settled);
                     if is_settled {
                         return;
                     }
@@ -109,12 +109,13 @@ impl Database {
         }
     }
 
-    /// Sessions warn again only if further stores are affected, because commits in progress make the numbers vary.
-    fn publish(&self, splits: Vec<Split>) {
+    /// Commits in progress can hide some or all of a loss. So a finding is replaced only if further stores are affected, and withdrawn
+    /// only by a check at rest.
+    fn publish(&self, splits: Vec<Split>, is_settled: bool) {
         let mut found = lock(&self.0.splits.found);
         let pairs = |splits: &[Split]| BTreeSet::from_iter(splits.iter().map(|split| (split.lost_in, split.kept_in)));
         let known = found.as_deref().map(pairs).unwrap_or_default();
-        if splits.is_empty() {
+        if is_settled {
             *found = None;
         } else if !pairs(&splits).is_subset(&known) {
             tracing::error!(database = self.0.home.name, ?splits, "some stores have lost their part of committed SQL transactions");

@@ -143,7 +143,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
         observer.start_statement();
         let unfinished = with(|cluster| cluster.unfinished_rows());
         let lists = Vec::from_iter(observer.get(&keys, View::Statement).await.unwrap().iter().map(|value| decode(value.as_ref())));
-        let splits = database.find_splits().await.unwrap();
+        let splits = open(3).find_splits().await.unwrap();
         let history = lock(&history);
         checker::check(&history, &lists)?;
         assert_eq!(unfinished, 0, "seed {seed}");
