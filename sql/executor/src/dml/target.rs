@@ -130,7 +130,7 @@ impl Target {
     ) -> Result<()> {
         let writer = self.writer(rules);
         writer.claimed.clear();
-        let changes = writer.insertions(rows, |_| true).await?;
+        let changes = writer.insertions(rows).await?;
         match upsert {
             Some(upsert) => Box::pin(upsert.apply(self, rules, changes, returning)).await,
             None => self.write(rules, changes, returning).await,
@@ -241,7 +241,7 @@ impl Target {
             return Ok(());
         }
         self.writer(&to).claimed.clear();
-        let added = self.writer(&to).insertions(vec![new], |_| true).await?;
+        let added = self.writer(&to).insertions(vec![new]).await?;
         self.writer(&to).write(&added).await?;
         let catalog = self.context.catalog().clone();
         for mut version in added.into_iter().filter_map(|change| change.new) {

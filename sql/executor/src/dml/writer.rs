@@ -88,8 +88,8 @@ impl Writer {
     }
 
     /// Validates new rows and assigns their keys.
-    pub(super) async fn insertions(&self, rows: Vec<Row>, checks: impl Fn(&str) -> bool) -> Result<Vec<Change>> {
-        self.with_new_keys(rows, move |row| self.complete(row, &checks)).await
+    pub(super) async fn insertions(&self, rows: Vec<Row>) -> Result<Vec<Change>> {
+        self.with_new_keys(rows, |row| self.complete(row)).await
     }
 
     async fn with_new_keys(&self, rows: Vec<Row>, prepare: impl Fn(&mut [Datum]) -> Result<()>) -> Result<Vec<Change>> {
@@ -109,14 +109,14 @@ impl Writer {
     /// Validates the replacement or removal of a row that the caller has locked.
     pub(super) fn replacement(&self, old: Row, new: Option<Row>) -> Result<Change> {
         let key = layout::row_key(&self.rules.table, &old)?;
-        let new = new.map(|mut row| self.complete(&mut row, |_| true).and_then(|()| self.new_version(row, || key.clone()))).transpose()?;
+        let new = new.map(|mut row| self.complete(&mut row).and_then(|()| self.new_version(row, || key.clone()))).transpose()?;
         Ok(Change { old: Some(self.version(old, key)?), new })
     }
 
     /// Computes the generated columns of a row, and validates it.
-    fn complete(&self, row: &mut [Datum], checks: impl Fn(&str) -> bool) -> Result<()> {
+    fn complete(&self, row: &mut [Datum]) -> Result<()> {
         self.rules.compute_generated(&self.context, row)?;
-        self.rules.check(&self.context, row, checks)
+        self.rules.check(&self.context, row)
     }
 
     fn new_version(&self, row: Row, numbered: impl FnOnce() -> Bytes) -> Result<Version> {

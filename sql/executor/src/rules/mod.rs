@@ -178,9 +178,9 @@ impl Rules {
     }
 
     /// Enforces everything but keys on a new version of a row.
-    pub(crate) fn check(&self, context: &Context, row: &[Datum], selected: impl Fn(&str) -> bool) -> Result<()> {
+    pub(crate) fn check(&self, context: &Context, row: &[Datum]) -> Result<()> {
         self.check_domains(context, row)?;
-        self.check_constraints(context, row, selected)?;
+        self.check_constraints(context, row, |_| true)?;
         self.check_bounds(context, row)
     }
 

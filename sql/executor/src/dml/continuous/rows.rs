@@ -14,7 +14,7 @@ impl Writer {
     /// Inserts rows, and returns their keys.
     pub(super) async fn insert_derived(context: &Context, rules: &Arc<Rules>, rows: Vec<Row>) -> Result<Vec<Bytes>> {
         let mut writer = Self::new(context, rules.clone());
-        let changes = writer.insertions(rows, |_| true).await?;
+        let changes = writer.insertions(rows).await?;
         writer.write(&changes).await?;
         Ok(changes.into_iter().filter_map(|change| Some(change.new?.key)).collect())
     }
