@@ -24,7 +24,7 @@ struct State {
     last_error: Option<String>,
 }
 
-/// Whether any expiry times may be suspended, and for whom.
+/// Whether any expiry times may be suspended, and for which imports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ImportStatus {
     /// Connections with `CLIENT RESTORE-EXPIRY ON`.

@@ -1,4 +1,4 @@
-//! Tells a mistaken query parameter from a harmless extra, such as a cache buster or a tracking parameter.
+//! Distinguishes a mistaken query parameter from a harmless extra, such as a cache buster or a tracking parameter.
 
 /// What Redis and other APIs call a parameter, and its name here.
 const SYNONYMS: &[(&str, &str)] =

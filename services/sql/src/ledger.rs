@@ -1,4 +1,4 @@
-//! Counts the two-phase commits that a store shares with each other store, so that the front end can tell when one has lost its part.
+//! Counts the two-phase commits that a store shares with each other store, so that the front end can detect that one lost its part.
 //!
 //! The primary counts a commit with its decision, and every other store with its writes. Once nothing is in doubt, what a primary has
 //! decided for a store therefore equals what that store has applied from it. A store that goes back in time breaks the equality for

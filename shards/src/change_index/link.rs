@@ -180,7 +180,7 @@ impl Partition<'_> {
         let progress = self.join(peer)?;
         let origin = self.definition.origin;
         let history = &self.state.history;
-        // A region that never received the lost writes cannot tell, and would pass this one's later changes on.
+        // A region that never received the lost writes cannot detect that, and would pass this one's later changes on.
         if self.definition.links.iter().any(|link| history.verdict(link.id) == Verdict::RolledBack) {
             return Err(ROLLED_BACK.into());
         }

@@ -55,7 +55,7 @@ impl Context {
         is_superuser && !self.has_predecessor(name)
     }
 
-    /// Whether what the catalog says of this name dates from before a user with it was deleted.
+    /// Whether the catalog's entries for this name date from before a user with it was deleted.
     #[doc(hidden)]
     pub fn has_predecessor(&self, name: &str) -> bool {
         let generation = self.session().instance.storage.generation(name);

@@ -194,7 +194,7 @@ pub struct Role {
     pub inherits: bool,
     pub can_login: bool,
     pub bypasses_row_security: bool,
-    /// The server's generation of the name, which rises when a user is deleted. What the catalog says of the name applies to this one.
+    /// The server's generation of the name, which rises when a user is deleted. The catalog's entries for the name belong to this one.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
 }

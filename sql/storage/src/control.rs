@@ -203,7 +203,7 @@ impl Storage {
         users.iter().filter(|user| generations.contains_key(&user.name)).map(|user| user.name.clone()).collect()
     }
 
-    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to say so.
+    /// `None` if the leader runs release 0.2.0, which has no generations and no other way to report that.
     async fn ask_for_generations(&self, words: &[&str]) -> Result<Option<Reply>> {
         let request = Args::of(&["GATEWAY", "SQL"]).append(&Args::of(words)).request();
         match self.0.leader.call(&[request], Delivery::Exclusive).await {

@@ -16,7 +16,7 @@ pub(super) enum Guard {
     NotRequested,
     /// The target does.
     Held,
-    /// Nobody does, because the target lacks the command or denies it to this user.
+    /// Nothing does, because the target lacks the command or denies it to this user.
     Unavailable,
 }
 

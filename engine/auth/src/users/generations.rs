@@ -1,4 +1,4 @@
-//! Tells a user from earlier ones with the same name, across restarts and on every node.
+//! Distinguishes a user from earlier ones with the same name, across restarts and on every node.
 //!
 //! SQL stores privileges by name in its own catalogs, which a deletion cannot reach. It compares generations to find those of a deleted
 //! user. A name's generation is the number of its last deletion among all deletions of users, or zero.

@@ -54,7 +54,7 @@ const OBJECTS_MAX: usize = 50_000;
 /// Gives `scope` the changed catalog. Returns the number of rows if the statement created a relation from a query.
 pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Result<Option<u64>> {
     let is_write = !matches!(ddl, Ddl::Maintain { analyze: false, .. } | Ddl::Pin(..));
-    // Even a user who can only read must be told from its predecessor.
+    // Even a user who can only read must be distinguished from its predecessor.
     if is_write && !matches!(ddl, Ddl::RetirePredecessor(_)) {
         scope.context().require_writable(command)?;
     }

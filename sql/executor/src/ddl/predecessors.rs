@@ -2,7 +2,7 @@
 //!
 //! The catalog names roles, and `ACL DELUSER` can neither fail nor change it. The server instead gives the name a new generation, and the
 //! role's record has the one that the catalog means. Before the name is used again, everything under it passes to a new role that
-//! nobody can log in as. Nothing is lost, and the views and functions of the deleted user keep their privileges.
+//! cannot log in. Nothing is lost, and the views and functions of the deleted user keep their privileges.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! The session state that a statement must find again when it is restarted.
 //!
-//! A rollback keeps `currval`, notices and the session's advisory locks, because the client may have seen them. Nobody has seen an
+//! A rollback keeps `currval`, notices and the session's advisory locks, because the client may have seen them. It has not seen an
 //! attempt that is restarted, so it must leave none of them behind.
 
 use std::collections::HashMap;
