@@ -192,6 +192,21 @@ def an_applied_configuration_is_not_applied_again(root: Path) -> None:
         run(target, "AUTH d => WRONGPASS; AUTH e; SELECT renamed; FLUSHALL => NOPERM")
 
 
+def a_reload_applies_only_what_was_edited(root: Path) -> None:
+    config = root / "redis.conf"
+    template = 'history-max-percent 5\nnamespaces "1 name=shop max-keys=1; 2 name={}"\n'
+    config.write_text(template.format("log"), encoding="utf-8")
+    with server("--config", config) as target, target.client() as client:
+        wait_until(lambda: "durability " in target.log())
+        run(target, "NAMESPACE CONFIG shop max-keys 9; NAMESPACE CREATE extra => 3; CONFIG SET history-max-percent 50")
+        for reloads, name in enumerate(["log", "events"]):
+            config.write_text(template.format(name), encoding="utf-8")
+            os.kill(target.pid, signal.SIGHUP)
+            wait_until(lambda before=reloads: target.log().count("SIGHUP: history-max-percent") > before)
+            run(target, f"SELECT extra; SELECT {name}; SELECT shop; SET a 1; SET b 1")
+            assert client.call("CONFIG", "GET", "history-max-percent")[1] == b"50"
+
+
 def protection_is_reported(root: Path) -> None:
     acl = root / "users.acl"
     acl.write_text("", encoding="utf-8")
@@ -217,6 +232,7 @@ def main() -> None:
         flags_do_not_undo_changes_after_config_rewrite,
         config_rewrite_reports_changes_that_flags_would_undo,
         an_applied_configuration_is_not_applied_again,
+        a_reload_applies_only_what_was_edited,
         hot_restart,
         run_time_settings_survive_signals,
         protection_is_reported,

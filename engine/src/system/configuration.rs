@@ -5,8 +5,10 @@ use super::SystemRecords;
 use auth::{DEFAULT_USER_RECORD, Users};
 use config::ConfigError;
 use config::args::{ServerArgs, ServerOptions};
+use config::namespaces::Namespaces;
 use config::settings::Settings;
-use persistence::records::namespace_records;
+use persistence::records::merge::{self, Baseline};
+use persistence::records::{SystemRecordError, namespace_records};
 use shards::system::Records;
 use std::sync::Arc;
 
@@ -37,6 +39,14 @@ impl SystemRecords {
     pub(crate) fn set_configured_password(&self, loaded: &Settings) {
         let hash = loaded.password.as_ref().map(|password| password.hash(loaded.user_defaults));
         Arc::make_mut(&mut self.lock().baseline).set_password(hash);
+    }
+
+    /// The running namespaces with the edits of the configuration `loaded`, merged as at startup.
+    pub(crate) fn reloaded_namespaces(&self, running: &Settings, loaded: &Settings) -> Result<Namespaces, SystemRecordError> {
+        let previous = self.lock().baseline.clone();
+        let mut current = Baseline::clone(&previous);
+        current.namespaces = namespace_records(&loaded.namespaces);
+        merge::namespaces(namespace_records(&running.namespaces), &previous, &current, running)
     }
 
     /// Notes that the namespaces of the configuration `loaded` have been applied.

@@ -18,8 +18,18 @@ use std::sync::Arc;
 const NOT_COMPARED: &[&str] =
     &["appendfsync", "appendonly", "cluster-enabled", "encryption-reload", "io-threads", "masterauth", "requirepass"];
 
-/// The signal also rotates logs and certificates, which must not evict keys or turn off the WAL by undoing a `CONFIG SET`.
-const RELOADED_ONLY_IF_EDITED: &[&str] = &["durability", "maxmemory", "maxmemory-policy"];
+/// The signal also rotates logs and certificates, which must not lose data by undoing a `CONFIG SET`.
+const RELOADED_ONLY_IF_EDITED: &[&str] = &[
+    "durability",
+    "history-max-percent",
+    "maxmemory",
+    "maxmemory-policy",
+    "restore-point-every-s",
+    "save",
+    "snapshot-interval-s",
+    "snapshot-keep",
+    "stop-writes-on-bgsave-error",
+];
 
 /// Reloads the configuration that the server was started with.
 pub(crate) struct Reloader {
@@ -58,7 +68,9 @@ impl Reloader {
         let running = running.parts().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text())).collect();
         let mut changes = Changes::default();
         let baseline = shared.settings_baseline.get().expect("it is set before signals are handled");
-        changes.compare_settings(&running, &next, &sources, baseline);
+        let mut wanted = next.clone();
+        wanted.namespaces = shared.reloaded_namespaces(&shared.settings.get(initial), &next)?;
+        changes.compare_settings(&running, &wanted, &sources, baseline);
         changes.compare_passwords(&self.passwords, &next.said_passwords)?;
         for name in ["role", "user"].into_iter().filter(|name| sources.get(name) != self.at_startup.get(name)) {
             changes.messages.push(format!("{name}: changed definitions need a restart"));
@@ -110,7 +122,8 @@ impl Changes {
             if !(is_changed || is_key_file || is_reset_by_save) {
                 continue;
             }
-            if RELOADED_ONLY_IF_EDITED.contains(&name) && baseline.has_value(name, &wanted) {
+            // A new `save` overwrites the interval, so there is no run-time value left to keep.
+            if RELOADED_ONLY_IF_EDITED.contains(&name) && baseline.has_value(name, &wanted) && !is_reset_by_save {
                 self.messages
                     .push(format!("{name}: keeping the run-time value '{current}', because the configured '{wanted}' was not edited"));
             } else if name == "replicaof" {

@@ -9,6 +9,7 @@ use crate::system::{self, Action, Context, SharedDefinitions, SystemRecordError}
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::args::ServerArgs;
+use config::namespaces::Namespaces;
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
 use persistence::timeline::Timeline;
@@ -105,6 +106,12 @@ impl SharedState {
     /// Notes that the `requirepass` of the configuration `loaded` has been applied.
     pub fn set_configured_password(&self, loaded: &Settings) {
         self.system.set_configured_password(loaded);
+    }
+
+    /// The running namespaces with the edits of the configuration `loaded`.
+    #[doc(hidden)]
+    pub fn reloaded_namespaces(&self, running: &Settings, loaded: &Settings) -> Result<Namespaces, SystemRecordError> {
+        self.system.reloaded_namespaces(running, loaded)
     }
 
     /// Notes that the namespaces of the configuration `loaded` have been applied.
