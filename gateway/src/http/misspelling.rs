@@ -1,8 +1,15 @@
 //! Distinguishes a mistaken query parameter from a harmless extra, such as a cache buster or a tracking parameter.
 
 /// What Redis and other APIs call a parameter, and its name here.
-const SYNONYMS: &[(&str, &str)] =
-    &[("database", "namespace"), ("db", "namespace"), ("match", "pattern"), ("ns", "namespace"), ("status", "state")];
+const SYNONYMS: &[(&str, &str)] = &[
+    ("database", "namespace"),
+    ("db", "namespace"),
+    ("match", "pattern"),
+    ("ns", "namespace"),
+    ("rev", "revision"),
+    ("revision", "from"),
+    ("status", "state"),
+];
 /// In a shorter name, replacing a letter often gives an unrelated word, such as `code` for `node`.
 const LETTERS_FOR_REPLACEMENT_MIN: usize = 5;
 /// In a shorter name, two edits do, such as `session` for `version`.

@@ -159,7 +159,9 @@ mod tests {
             ("/v1/keys?match=a*", "pattern"),
             ("/v1/kv?keysOnly=true", "keys_only"),
             ("/v1/kv/k?revison=2", "revision"),
+            ("/v1/kv/k?rev=2", "revision"),
             ("/v1/watch?form=2", "from"),
+            ("/v1/watch?revision=2", "from"),
             ("/v1/queues/q/jobs?status=dead", "state"),
             ("/v1/queues/q/jobs/1?wait=500", "wait_ms"),
         ] {
@@ -170,7 +172,7 @@ mod tests {
 
     #[test]
     fn no_read_rejects_a_common_extra() {
-        let extras = "_ _t _limit t ts v ver cb r rand random nonce nocache cachebuster cache_bust time timestamp date rev hash ref source \
+        let extras = "_ _t _limit t ts v ver cb r rand random nonce nocache cachebuster cache_bust time timestamp date hash ref source \
                       utm_source utm_medium utm_campaign gclid fbclid code mode lang locale pretty debug session request_id \
                       trace_id id 17000";
         let query: Vec<_> = extras.split(' ').map(|name| (name.to_owned(), "1".to_owned())).collect();
