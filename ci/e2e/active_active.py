@@ -288,8 +288,9 @@ class ActiveActive(unittest.TestCase):
         self.assertEqual(us.call("GET", "hits:a"), b"11")
         self.assertIn("volume snapshot", self.tool(eu, "status", code=1).stdout)
 
-        for line in ("REGION UNLINK us", "REGION NOCOUNTERS", "FLUSHDB"):
-            eu.call(*line.split())
+        self.assertIn("stays suspended", self.tool(eu, "resume", "--nothing-lost", code=1).stderr)
+        self.tool(eu, "unlink", "us")
+        eu.call("FLUSHDB")
         self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
         eu.call("INCR", "hits:a")
         converge(eu, us)
@@ -314,6 +315,7 @@ class ActiveActive(unittest.TestCase):
         with Server([BINARY, "server"], extra=["--dir", str(root / "data")]) as server, server.client() as client:
             wait_for("recovery", lambda: client.call("GET", "key") == b"later")
             self.assertIn("lacks writes", client.call("SINK", "READ", "sink", (root / "cursor").read_bytes()))
+            wait_for("the report", lambda: "lacks writes" in str(status(client)[0]["sinks"][0]["error"]))
 
     def test_mistakes_are_explained_and_an_absent_region_is_expelled(self):
         eu, us, stranger = self.region("eu"), self.region("us"), self.region("x", secret="another secret of enough bytes")

@@ -88,11 +88,7 @@ struct Common {
 pub fn run(options: RegionOptions) -> ExitCode {
     ended(match options.action {
         Action::Link(options) => link(&options),
-        Action::Resume { common, .. } => common.connect().and_then(|(mut server, _)| {
-            ask(&mut server, &["RESUME", "NOTHING-LOST"])?;
-            println!("Resumed the namespace's links and sinks.");
-            Ok(0)
-        }),
+        Action::Resume { common, .. } => resume(&common),
         Action::Status { output, common } => status(&common, output),
         Action::Unlink { region, common } => common.connect().and_then(|(mut server, _)| {
             server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
@@ -157,6 +153,24 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
     Ok(0)
 }
 
+fn resume(common: &Common) -> Result<u8, ToolError> {
+    let (mut server, _) = common.connect()?;
+    ask(&mut server, &["RESUME", "NOTHING-LOST"])?;
+    // The command has succeeded, even if the user may not read the status.
+    let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
+    if is_suspended(&report) {
+        return Err(ToolError::Refused("writes were lost, so a link or sink stays suspended; see `corewheel region status`".into()));
+    }
+    println!("Resumed the namespace's links and sinks.");
+    Ok(0)
+}
+
+fn is_suspended(report: &Value) -> bool {
+    let mut links = items(report).iter().flat_map(|namespace| items(&namespace["links"]));
+    let mut sinks = items(report).iter().flat_map(|namespace| items(&namespace["sinks"]));
+    links.any(|link| link["state"] == "suspended") || sinks.any(|sink| sink["error"].is_string())
+}
+
 fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
     let (mut server, is_chosen) = common.connect()?;
     let report = ask_json(&mut server, if is_chosen { &["STATUS"] } else { &["STATUS", "ALL"] })?;
@@ -166,9 +180,8 @@ fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
         Output::Json => println!("{report:#}"),
     }
     let mut links = items(&report).iter().flat_map(|namespace| items(&namespace["links"]));
-    let mut sinks = items(&report).iter().flat_map(|namespace| items(&namespace["sinks"]));
-    let has_stopped_link = links.any(|link| link["state"] == "expelled" || link["state"] == "suspended");
-    Ok(if has_stopped_link || sinks.any(|sink| sink["error"].is_string()) { EXIT_WRONG } else { 0 })
+    let is_expelled = links.any(|link| link["state"] == "expelled");
+    Ok(if is_expelled || is_suspended(&report) { EXIT_WRONG } else { 0 })
 }
 
 fn describe(namespace: &Value) -> String {

@@ -49,10 +49,14 @@ pub fn link(definition: &mut Definition, own_region: String, args: &[&[u8]]) -> 
 }
 
 /// Removes the link with this region's name or one of its addresses.
-pub fn unlink(definition: &mut Definition, name: &[u8]) -> Result<(), String> {
+pub fn unlink(definition: &mut Definition, name: &[u8], is_suspended: impl Fn(u64) -> bool) -> Result<(), String> {
     let is_named = |link: &Link| link.addresses.split(',').chain([&*link.region]).any(|own| own.as_bytes() == name);
     let missing = || format!("the selected namespace has no link to {}; choose another with SELECT or --namespace", quoted(name));
-    definition.links.remove(definition.links.iter().position(is_named).ok_or_else(missing)?);
+    let removed = definition.links.remove(definition.links.iter().position(is_named).ok_or_else(missing)?);
+    // The region's own shares are outdated. Over a new link, its next increment would replace the newer ones in the other regions.
+    if definition.links.is_empty() && is_suspended(removed.id) {
+        definition.counters.clear();
+    }
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use config::settings::Settings;
 use replication::Network;
 use serde_json::{Value, json};
 use shards::Db;
-use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK};
+use shards::change_index::{Backlog, Counts, Definition, Definitions, EXPELLED, ROLLED_BACK, SINK_ROLLED_BACK};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use telemetry::prometheus::{Sample, Scrape, catalog};
@@ -97,11 +97,22 @@ impl Reports {
 
     pub(crate) fn publish(&self, core: u16, backlogs: &BTreeMap<(Db, u64), Backlog>, counts: &BTreeMap<(Db, u64), Counts>) {
         for (&(db, id, _), report) in self.lock().iter_mut().filter(|(id, _)| id.2 == core) {
-            let Backlog { changes, lag_ms, copying, expelled } = backlogs.get(&(db, id)).copied().unwrap_or_default();
+            let Backlog { changes, lag_ms, copying, expelled, is_rolled_back } = backlogs.get(&(db, id)).copied().unwrap_or_default();
+            if is_rolled_back {
+                report.error = Some(ROLLED_BACK.into());
+            } else if report.is_rolled_back() {
+                // A link's sender reports its new state.
+                report.error = Report::unconnected().error;
+            }
             let Counts { sent, received, conflicts, oversized } = counts.get(&(db, id)).copied().unwrap_or_default();
             let (pending, copying_partitions, rest) = (changes, copying, std::mem::take(report));
             *report = Report { expelled, pending, lag_ms, copying_partitions, sent, received, conflicts, oversized, ..rest };
         }
+    }
+
+    /// Whether this group lacks writes that it has sent over a link.
+    pub fn is_rolled_back(&self, db: Db, link: u64) -> bool {
+        Report::sum(&self.of(db), link).is_some_and(|report| report.is_rolled_back())
     }
 
     /// The reports of a namespace, with the IDs of their links and sinks.
@@ -165,7 +176,9 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
         fields
     });
     let sinks = definition.sinks.iter().map(|sink| {
-        let Report { pending, lag_ms, copying_partitions, .. } = Report::sum(reports, sink.id).unwrap_or_default();
+        let report = Report::sum(reports, sink.id).unwrap_or_default();
+        let error = if is_suspended(sink.id) { Some(SINK_SUSPENDED) } else { report.is_rolled_back().then_some(SINK_ROLLED_BACK) };
+        let Report { pending, lag_ms, copying_partitions, .. } = report;
         let prefix = String::from_utf8_lossy(&sink.prefix);
         json!({
             "name": sink.name,
@@ -173,7 +186,7 @@ pub fn describe(namespace: &str, definition: &Definition, reports: &[(u64, Repor
             "pending": pending,
             "lag_ms": lag_ms,
             "copying_partitions": copying_partitions,
-            "error": is_suspended(sink.id).then_some(SINK_SUSPENDED),
+            "error": error,
         })
     });
     json!({

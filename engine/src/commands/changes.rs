@@ -42,7 +42,10 @@ fn run<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut 
             let region = ctx.shared().region();
             edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::link(definition, region, &args))
         }
-        "region|unlink" => edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::unlink(definition, args[0])),
+        "region|unlink" => {
+            let suspended = suspended_links(ctx, request);
+            edit(ctx, request, (b"", Access::ReadWrite), |definition| edits::unlink(definition, args[0], |id| suspended.contains(&id)))
+        }
         "region|resume" => resume(ctx, request, args[0]),
         "region|nocounters" => edit(ctx, request, (b"", Access::ReadWrite), edits::clear_counters),
         "region|counter" => edit(ctx, request, (args[0], Access::ReadWrite), |definition| {
@@ -65,6 +68,16 @@ fn authorize<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, pref
     let user = ctx.connection().and_then(|conn| conn.user.as_ref());
     let is_allowed = user.is_none_or(|user| user.rights.allows_key_range(request.command, request.db, &KeyRange::prefix(prefix), access));
     if is_allowed { Ok(()) } else { Err("NOPERM this command needs access to all keys that the link, counter or sink covers".into()) }
+}
+
+fn suspended_links<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request) -> Vec<u64> {
+    let shared = ctx.shared();
+    let catalog = shared.catalog.get();
+    let links = catalog.changes().get(&request.db).into_iter().flat_map(|definition| &definition.links);
+    links
+        .map(|link| link.id)
+        .filter(|id| shared.is_suspended(request.db, *id) || shared.reports().is_rolled_back(request.db, *id))
+        .collect()
 }
 
 fn named_sink<K: Kernel>(ctx: &CommandContext<'_, K>, request: &Request) -> Outcome<Sink> {

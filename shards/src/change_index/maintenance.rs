@@ -1,5 +1,6 @@
 //! Periodic work: measures backlogs, expels absent regions, expires counter shares, and frees what is no longer needed.
 
+use super::history::Verdict;
 use super::partition::{Partition, Progress, TICK_BITS};
 use super::{PARTITIONS, Peer, partitions, partitions_from};
 use crate::key::{Db, PartitionId};
@@ -21,6 +22,8 @@ pub struct Backlog {
     pub copying: u64,
     /// The epoch in which a partition has expelled it.
     pub expelled: Option<u64>,
+    /// Whether it has acknowledged a write that a partition lacks.
+    pub is_rolled_back: bool,
 }
 
 #[doc(hidden)]
@@ -82,7 +85,9 @@ impl Partition<'_> {
         let mut has_work = false;
         for consumer in self.definition.consumers() {
             let (progress, backlog) = (self.progress(consumer), backlogs.entry((self.db, consumer)).or_default());
-            has_work |= progress.is_expelled || !progress.acknowledged.is_copied();
+            let is_rolled_back = self.state.history.verdict(consumer) == Verdict::RolledBack;
+            has_work |= progress.is_expelled || is_rolled_back || !progress.acknowledged.is_copied();
+            backlog.is_rolled_back |= is_rolled_back;
             backlog.expelled = backlog.expelled.max(progress.is_expelled.then_some(progress.epoch));
             backlog.copying += u64::from(!progress.acknowledged.is_copied());
             let Some(lag_ms) = self.lag_ms(consumer, &progress) else { continue };

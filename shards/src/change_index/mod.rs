@@ -22,7 +22,7 @@ pub use link::{Counts, EXPELLED, Peer, ROLLED_BACK, Session};
 pub use maintenance::Backlog;
 pub use page::{Page, Position};
 pub use rules::refusal;
-pub use sink::{SinkCursor, SinkPage};
+pub use sink::{SINK_ROLLED_BACK, SinkCursor, SinkPage};
 
 use crate::command::Command;
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};

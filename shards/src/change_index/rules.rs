@@ -35,8 +35,9 @@ const TOO_LARGE: &str = "is refused: a value in an active-active namespace is li
 
 fn reason(definitions: &Definitions, command: &Command, args: Args<'_>, db: Db) -> Option<&'static str> {
     if command.spread == Spread::Everywhere {
-        return (definitions.iter().any(|(other, definition)| definition.merges() && replaces(command, args, db, *other)))
-            .then_some("cannot merge between regions, and a namespace is active-active or has counters; delete its keys, or unlink it");
+        return (definitions.iter().any(|(other, definition)| definition.merges() && replaces(command, args, db, *other))).then_some(
+            "cannot merge between regions, and a namespace has links or counters; delete its keys, or use REGION UNLINK and NOCOUNTERS",
+        );
     }
     let own = definitions.get(&db);
     if own.is_some_and(|definition| !definition.links.is_empty()) {

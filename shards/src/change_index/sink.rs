@@ -12,8 +12,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// One shard's work for a reply, in bytes. A single value may exceed it.
 const REPLY_BYTES: usize = if cfg!(test) { 1024 } else { 512 << 10 };
 
-const ROLLED_BACK: &[u8] = b"-SUSPENDED this data lacks writes that the sink has read, and would overwrite newer rows; run `connect load \
-    --replace` and `connect sink --drop`\r\n";
+pub const SINK_ROLLED_BACK: &str = "this data lacks writes that the sink has read, and would overwrite newer rows; to continue from the \
+    rows, run `connect load --replace` and `connect sink --drop`";
 
 /// A sink's ID, and its position in every partition.
 pub struct SinkCursor(Vec<u64>);
@@ -61,7 +61,7 @@ impl SinkCursor {
     /// Writes the reply to `SINK READ`: the next cursor, the time, the served and complete partitions, the flushed ones, and the entries.
     pub fn reply(mut self, pages: &[SinkPage], now: u64, reply: &mut Reply<'_>) {
         if pages.iter().any(|page| page.is_rolled_back) {
-            return reply.raw(ROLLED_BACK);
+            return reply.error(&format!("SUSPENDED {SINK_ROLLED_BACK}"));
         }
         pages.iter().for_each(|page| self.advance(page));
         reply.array(6);
@@ -120,6 +120,7 @@ impl Partition<'_> {
         let acknowledged = if self.ceiling(sink.id) == NO_HISTORY { 0 } else { given.sequence };
         if self.verify(sink.id, acknowledged) == Verdict::RolledBack {
             page.is_rolled_back = true;
+            self.note_event();
             return;
         }
         let (known, flushed_at, mut to) = (self.progress(sink.id).acknowledged, self.state.flushed_at, self.resume(given));

@@ -71,7 +71,7 @@ impl Facts {
         let facts = Facts::from_replies(&info, &config, &acl, endpoint.is_local());
         Ok(Facts {
             requires_password: requires_password(endpoint, login),
-            namespaces: facts.info.get("replica_set_voter_regions").and_then(|_| region_status(endpoint, login)).unwrap_or_default(),
+            namespaces: facts.info.get("corewheel_version").and_then(|_| region_status(endpoint, login)).unwrap_or_default(),
             ..facts
         })
     }

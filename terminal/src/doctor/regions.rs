@@ -1,4 +1,4 @@
-//! Whether each group keeps its quorum after losing any one region, and whether the links to other regions work.
+//! Whether each group keeps its quorum after losing any one region, and whether its links to other regions and its sinks work.
 
 use super::checks::{Finding, Verdict, finding, good};
 use super::facts::Facts;
@@ -12,7 +12,15 @@ const CHECK: &str = "regions";
 pub(super) fn examine(facts: &Facts) -> impl Iterator<Item = Finding> {
     let links =
         items(&facts.namespaces).iter().flat_map(|namespace| items(&namespace["links"]).iter().filter_map(|each| link(namespace, each)));
-    quorums(&facts.info).into_iter().chain(leader_regions(facts)).chain(links)
+    let sinks =
+        items(&facts.namespaces).iter().flat_map(|namespace| items(&namespace["sinks"]).iter().filter_map(|each| sink(namespace, each)));
+    quorums(&facts.info).into_iter().chain(leader_regions(facts)).chain(links).chain(sinks)
+}
+
+fn sink(namespace: &Value, sink: &Value) -> Option<Finding> {
+    let cause = harmless(sink["error"].as_str()?);
+    let measured = harmless(&format!("sink {} of namespace {}: suspended", cell(&sink["name"]), cell(&namespace["namespace"])));
+    finding(CHECK, Verdict::Bad, measured, "Its table no longer gets changes.", &cause)
 }
 
 fn link(namespace: &Value, link: &Value) -> Option<Finding> {
@@ -83,6 +91,14 @@ mod tests {
             assert!(found.reason.contains(expected) && (found.verdict == Verdict::Good) == expected.is_empty(), "{found:?}");
         }
         assert_eq!(quorums(&Info::parse("replica_set_voter_regions:\nsharding_group0:name=main")), []);
+    }
+
+    #[test]
+    fn reports_suspended_sinks() {
+        let sinks = serde_json::json!([{ "name": "working", "error": null }, { "name": "stopped", "error": "restored" }]);
+        let facts = Facts { namespaces: serde_json::json!([{ "namespace": "0", "sinks": sinks }]), ..Facts::default() };
+        let found = Vec::from_iter(examine(&facts).map(|found| (found.verdict, found.measured)));
+        assert_eq!(found, [(Verdict::Bad, "sink stopped of namespace 0: suspended".into())]);
     }
 
     #[test]
