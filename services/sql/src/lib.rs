@@ -162,7 +162,7 @@ const COMMANDS: &[Command] = &[
     ),
     command!(
         Command::write("sql.sweep", -7, two_phase::sweep).allow_oom(),
-        " ([(client transaction)...] | LEDGER [(store decided applied)...])",
+        " [(client transaction)... | LEDGER [(store decided applied)...]]",
         "Deletes applied decisions and lists unfinished two-phase commits, or counts those shared with other stores.",
         "O(N) in those commits"
     ),
