@@ -90,7 +90,7 @@ def a_volume_snapshot_overwrites_no_row(_: Source) -> None:
         server.kill()
         take_snapshot(data, snapshot)
         server.start()
-        call(server, "SET", "k:1", "new")
+        wait_for("the write", lambda: call(server, "SET", "k:1", "new"))
         connect("sink", database, server, *ONCE)
         expected = keys(server)
 
@@ -102,6 +102,7 @@ def a_volume_snapshot_overwrites_no_row(_: Source) -> None:
             assert rows(database) == expected
             call(server, "APPEND", "k:1", "!")
             crash(server)
+        wait_for("recovery", lambda: call(server, "GET", "k:1") == b"old!!")
         connect("load", database, server, "--replace")
         connect("sink", database, server, "--prefix=k:", "--drop")
         connect("sink", database, server, *ONCE)
