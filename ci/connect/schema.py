@@ -110,6 +110,11 @@ def writes_are_unblocked_between_checkpoints(source: Source) -> None:
     with corewheel() as server, Mirror(source, server, checkpoint_ms=3_600_000) as mirror:
         mirror.wait_log()
         check_unblocked(mirror, 1)
+        wait_for("the mirror", lambda: mirror.log().count(mirror.READY) == 2 or mirror.process.poll() is not None)
+        # It refuses the table if it looks again before the replica identity is back.
+        if mirror.process.poll() is not None:
+            mirror.wait_failure("replica identity")
+            mirror.start()
         mirror.wait_log(count=2)
         server.kill()
         source.sql("UPDATE t SET n = 0")
