@@ -199,12 +199,16 @@ def a_reload_applies_only_what_was_edited(root: Path) -> None:
     with server("--config", config) as target, target.client() as client:
         wait_until(lambda: "durability " in target.log())
         run(target, "NAMESPACE CONFIG shop max-keys 9; NAMESPACE CREATE extra => 3; CONFIG SET history-max-percent 50")
-        for reloads, name in enumerate(["log", "events"]):
+
+        def check_reload(name: str, reloads: int) -> None:
             config.write_text(template.format(name), encoding="utf-8")
             os.kill(target.pid, signal.SIGHUP)
-            wait_until(lambda before=reloads: target.log().count("SIGHUP: history-max-percent") > before)
+            wait_until(lambda: target.log().count("SIGHUP: history-max-percent") == reloads)
             run(target, f"SELECT extra; SELECT {name}; SELECT shop; SET a 1; SET b 1")
             assert client.call("CONFIG", "GET", "history-max-percent")[1] == b"50"
+
+        check_reload("log", 1)
+        check_reload("events", 2)
 
 
 def protection_is_reported(root: Path) -> None:
