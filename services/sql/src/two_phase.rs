@@ -167,7 +167,7 @@ fn reply_durably(ctx: &mut Context<'_>, mut request: Request, result: Value) -> 
 pub(crate) fn sweep(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let (request, now) = (Request::parse(ctx, args)?, ctx.now());
     if args.keyword("LEDGER") {
-        // A count that a leader change could still take back would look like a lost commit.
+        // A count that a leader change could still revert would look like a lost commit.
         let entries = ledger::adjust_and_list(ctx, args)?;
         return reply_durably(ctx, request, entries);
     }
