@@ -34,6 +34,19 @@ def changes_lead_to_a_new_copy(source: Source) -> None:
         mirror.wait_failure("does not exist")
 
 
+def a_table_is_replaced_during_its_lookup(source: Source) -> None:
+    source.sql("""CREATE FUNCTION public.to_regclass(name text) RETURNS regclass LANGUAGE plpgsql AS $$
+        BEGIN PERFORM pg_advisory_xact_lock(1); RETURN pg_catalog.to_regclass(name); END $$""")
+    with corewheel() as server, source.connect() as migration:
+        source.sql("ALTER ROLE postgres SET search_path = public, pg_catalog")
+        migration.execute("SELECT pg_advisory_lock(1)")
+        with Mirror(source, server) as mirror:
+            wait_for("the lookup", lambda: source.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+            migration.execute(f"DROP TABLE t; {TABLE}; INSERT INTO t VALUES (6, 6)")
+            migration.execute("SELECT pg_advisory_unlock(1)")
+            mirror.wait_equal(source, server)
+
+
 def harmless_changes_need_no_copy(source: Source) -> None:
     source.fill(10)
     source.sql("CREATE TABLE child () INHERITS (t); INSERT INTO child VALUES (99)")
@@ -148,6 +161,7 @@ def settings_that_can_stall_the_source(source: Source) -> None:
 run(
     [
         changes_lead_to_a_new_copy,
+        a_table_is_replaced_during_its_lookup,
         harmless_changes_need_no_copy,
         partitioned_tables,
         unsuitable_tables_are_refused,

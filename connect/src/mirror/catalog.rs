@@ -10,7 +10,7 @@ use postgres_protocol::escape::escape_identifier;
 /// The table, then its partitions. Polymorphic functions are qualified, because another user's overload could take precedence.
 const RELATIONS: &str = "
     WITH RECURSIVE tree(oid, depth) AS (
-        SELECT to_regclass($1)::oid, 0
+        SELECT $1::oid, 0
         UNION ALL
         SELECT inhrelid, depth + 1 FROM tree JOIN pg_inherits ON inhparent = tree.oid
         WHERE (SELECT relispartition FROM pg_class WHERE oid = inhrelid))
@@ -82,16 +82,23 @@ impl Table {
     pub(super) fn describe(connection: &mut Connection, mapping: &Mapping) -> Result<Table> {
         let refuse = |name: &str, reason: &str| Err(Error::Fatal(format!("cannot mirror {name}: {reason}")));
         let parse_oid = |text: &str| text.parse().map_err(|_| Error::Fatal(format!("invalid OID {text:?}")));
-        let relations = connection.query::<5>(RELATIONS, &[&mapping.table])?;
-        let Some([oid, name, kind, ..]) = relations.first() else {
+        let replaced = || Error::Transient(format!("{} was replaced while its definition was being read", mapping.table));
+        // This needs a statement of its own: `to_regclass` also finds a table that is newer than its statement's snapshot.
+        let [oid] = &connection.query_one("SELECT to_regclass($1)::oid", &[&mapping.table])?;
+        if oid.is_empty() {
             let is_folded = mapping.table.contains(char::is_uppercase) && !mapping.table.contains('"');
             let hint = if is_folded { "; as in SQL, a name keeps its upper-case letters only in double quotes" } else { "" };
             return refuse(&mapping.table, &format!("it does not exist{hint}"));
-        };
+        }
+        let relations = connection.query::<5>(RELATIONS, &[oid])?;
+        let [_, name, kind, ..] = relations.first().ok_or_else(replaced)?;
         if let Some([_, name, .., problem]) = relations.iter().find(|[.., problem]| !problem.is_empty()) {
             return refuse(name, problem);
         }
         let attributes = connection.query::<7>(COLUMNS, &[oid])?;
+        if attributes.is_empty() {
+            return Err(replaced());
+        }
         let nested_types = connection.query::<2>(NESTED_TYPES, &[oid])?;
         let parts =
             relations.iter().flatten().chain(attributes.iter().flatten()).chain(nested_types.iter().flatten()).chain([&mapping.prefix]);
