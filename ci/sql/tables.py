@@ -17,6 +17,7 @@ from typing import ClassVar
 from psycopg import pq
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.replica_set import wait_for
 from judge.sql import Connection, Postgres, SqlServer, outcome
 
 HERE = Path(__file__).resolve().parent
@@ -251,6 +252,18 @@ class Tables(unittest.TestCase):
             sessions["ann"][0] = self.enterContext(server.connect(dbname="fixture", user="ann", password="pw"))
             self.reference.tool("psql", "-v", "ON_ERROR_STOP=1", "-f", f"{FIXTURE}/contents{suffix}.sql", f"format{version}")
             self.compare(sessions, list(script(FIXTURE / f"checks{suffix}.sql")))
+
+    def test_stored_commit_counts_and_user_generations_open(self) -> None:
+        server, details = SqlServer(), []
+        subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", FIXTURE / "v4_recovery.tar.xz"], check=True)
+        self.enterContext(server)
+        for user, expected in [("kept", [(200,)]), ("early", "42501"), ("late", "42501")]:
+            with server.connect(user=user, password="pw") as session:
+                self.assertEqual(outcome(session, "SELECT sum(v) FROM t"), expected, user)
+        admin = self.enterContext(server.connect())
+        admin.add_notice_handler(lambda notice: details.append(str(notice.message_detail)))
+        wait_for("the warning", lambda: admin.execute("TABLE t") and details)
+        self.assertIn("missing from t_0", details[0])
 
 
 def record(archive: str) -> None:
