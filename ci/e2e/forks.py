@@ -13,7 +13,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge import resp
+from judge import resp, volumes
 from judge.replica_set import TIMEOUT_S, Node, Refused, ReplicaSet, wait_for
 from judge.server import Server
 
@@ -191,6 +191,44 @@ class Forks(unittest.TestCase):
         tool(*restore, "--node", original.name)
         with serve(self.root / "again") as client:
             self.assertEqual(client.call("GET", "writer"), b"original")
+
+    def test_a_cloned_volume_backs_up_apart_from_the_original(self) -> None:
+        data, snapshot = self.root / "data", self.root / "snapshot"
+
+        def write(value: str, is_archived: bool) -> None:
+            """A clean shutdown ends with an upload."""
+            flags = ["--archive", str(self.store)] if is_archived else []
+            with serve(data, *flags) as client:
+                client.call("SET", "writer", value)
+                client.call("SAVE")
+                if not is_archived:
+                    tool("backup", "create", "--dir", data, "--to", self.store)
+
+        for is_archived in (False, True):
+            write("first", is_archived)
+            volumes.take_snapshot(data, snapshot)
+            write("original", is_archived)
+            [original] = self.store.glob("?" * 32)
+            volumes.restore_snapshot(snapshot, data)
+            write("clone", is_archived)
+            write("clone", not is_archived)
+            tool("backup", "prune", "--from", self.store, "--keep", 1)
+            [clone] = set(self.store.glob("?" * 32)) - {original}
+            for node, expected in [(original, b"original"), (clone, b"clone")]:
+                tool("restore", "--from", self.store, "--node", node.name, "--dir", self.root / node.name)
+                with serve(self.root / node.name) as client:
+                    self.assertEqual(client.call("GET", "writer"), expected)
+            for directory in (data, snapshot, self.store):
+                shutil.rmtree(directory)
+
+    def test_a_backup_by_root_leaves_no_file_that_the_server_cannot_use(self) -> None:
+        data = self.root / "data"
+        with serve(data) as client:
+            client.call("SET", "key", "value")
+        os.chown(data, 65534, 65534)
+        before = set(data.iterdir())
+        tool("backup", "create", "--dir", data, "--to", self.store)
+        self.assertEqual({path.stat().st_uid for path in set(data.iterdir()) - before}, {65534})
 
     def test_a_restore_and_a_repair_reissue_no_revision_and_keep_the_history(self) -> None:
         data = self.root / "data"

@@ -15,7 +15,7 @@ use super::collect::{Capture, Scope, Source};
 use super::history::{catalogs, unneeded};
 use super::object::checksum;
 use super::store::{Lock, Store};
-use super::{checksum_of, put_as, remove, shared_name, stored_files};
+use super::{checksum_of, put_as, remove, shared_name, stored_files, watermark};
 use crate::progress::Progress;
 use crate::{ToolError, now_ms};
 use config::archive::ArchiveConfig;
@@ -178,7 +178,10 @@ impl ArchiveBackup {
         let known = catalogs(store)?;
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
-        let (capture, _) = retention.capture(&Scope { kept: true, ..Scope::default() })?;
+        let (mut capture, _) = retention.capture(&Scope { kept: true, ..Scope::default() })?;
+        if let Some(warning) = watermark::separate_from_clones(&mut capture, &known)? {
+            tracing::warn!("{warning}");
+        }
         let node = node_text(capture.backup_id);
         let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
         let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
@@ -192,6 +195,7 @@ impl ArchiveBackup {
             };
             catalog.files.push(kept);
         }
+        watermark::advance(&capture, &catalog)?;
         lock.confirm()?;
         catalog.commit(store)?;
         let known = finished(&catalog.files);
@@ -219,6 +223,7 @@ impl ArchiveBackup {
             }
         }
         catalog.clock_ms = catalog.clock_ms.max(capture.clock_ms);
+        watermark::advance(capture, &catalog)?;
         lock.confirm()?;
         catalog.commit(store)?;
         // Objects created by other backups are left to `unneeded`.

@@ -20,6 +20,7 @@ use shards::wal::{
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
@@ -38,6 +39,7 @@ const LOCK: &str = "backup.lock";
 
 /// A consistent view of a data directory, held by hard links until it is dropped.
 pub(crate) struct Capture {
+    pub(super) root: PathBuf,
     node: NodeId,
     /// The directory's name in a store. Unlike `node`, it differs between a restored or copied directory and its original.
     pub(crate) backup_id: NodeId,
@@ -75,6 +77,13 @@ pub(crate) struct Source {
     pub(crate) bytes: u64,
 }
 
+/// Keeps a file that root has created in a data directory usable by the server. For other users it fails, and is not needed.
+pub(super) fn give_to_directory_owner(path: &Path) {
+    if let Some(Ok(directory)) = path.parent().map(fs::metadata) {
+        let _ = lchown(path, Some(directory.uid()), Some(directory.gid()));
+    }
+}
+
 impl Drop for Capture {
     fn drop(&mut self) {
         // The next backup removes any leftovers.
@@ -89,12 +98,23 @@ impl Capture {
         let node = read_node(&directory.node())?;
         let backup_id = Timeline::backup_id(root).map_err(|error| ToolError::new(format!("cannot read {error}")))?.unwrap_or(node);
         let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress", scope.lock_wait)?;
+        give_to_directory_owner(&root.join(LOCK));
         let links = root.join(LINKS);
         let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
         // With the WAL off, an unchanged directory does not mean unchanged data.
         let wal_off_ms = unlogged.as_ref().filter(|unlogged| !unlogged.policy.logs()).map(|unlogged| unlogged.since_ms);
-        let mut capture =
-            Capture { node, backup_id, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
+        let mut capture = Capture {
+            root: root.to_owned(),
+            node,
+            backup_id,
+            clock_ms: 0,
+            files: Vec::new(),
+            snapshot: None,
+            snapshot_ms: None,
+            unlogged,
+            links,
+            _lock: lock,
+        };
         for _ in 0..TRIES {
             capture.clear()?;
             if replication::offline::is_member(root) {

@@ -16,6 +16,7 @@ pub(crate) mod restore_point;
 pub(crate) mod store;
 mod verify;
 pub(crate) mod wal_reader;
+mod watermark;
 
 use super::progress::Progress;
 use super::{ToolError, now_ms};
@@ -150,7 +151,10 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
-    let capture = Capture::of(dir, &Scope { lock_wait: store::LOCK_WAIT, ..Scope::default() })?;
+    let mut capture = Capture::of(dir, &Scope { lock_wait: store::LOCK_WAIT, ..Scope::default() })?;
+    if let Some(warning) = watermark::separate_from_clones(&mut capture, &known)? {
+        eprintln!("warning: {warning}");
+    }
     let node = node_text(capture.backup_id);
     // Creation times of a directory's backups must increase, even if the wall clock goes back.
     let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
@@ -176,6 +180,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
         };
         catalog.files.push(kept);
     }
+    watermark::advance(&capture, &catalog)?;
     lock.confirm()?;
     catalog.commit(&store)?;
     drop(bar);
