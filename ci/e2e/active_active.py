@@ -289,7 +289,7 @@ class ActiveActive(unittest.TestCase):
         self.assertIn("volume snapshot", self.tool(eu, "status", code=1).stdout)
 
         self.assertIn("stays suspended", self.tool(eu, "resume", "--nothing-lost", code=1).stderr)
-        self.tool(eu, "unlink", "us")
+        self.assertIn("empty the namespace", self.tool(eu, "unlink", "us").stderr)
         eu.call("FLUSHDB")
         self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
         eu.call("INCR", "hits:a")

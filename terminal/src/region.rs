@@ -90,11 +90,7 @@ pub fn run(options: RegionOptions) -> ExitCode {
         Action::Link(options) => link(&options),
         Action::Resume { common, .. } => resume(&common),
         Action::Status { output, common } => status(&common, output),
-        Action::Unlink { region, common } => common.connect().and_then(|(mut server, _)| {
-            server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
-            println!("Unlinked {region}. Unless you link again, unlink there too: it retains its changes until it expels this region.");
-            Ok(0)
-        }),
+        Action::Unlink { region, common } => unlink(&region, &common),
     })
 }
 
@@ -150,6 +146,28 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         return Err(ToolError::Refused(format!("the link to region {region} stays suspended; see `corewheel region status`")));
     }
     println!("Linked to region {region}. Keys are exchanged while it is linked to this one too; see `corewheel region status`.");
+    Ok(0)
+}
+
+fn unlink(region: &str, common: &Common) -> Result<u8, ToolError> {
+    let (mut server, _) = common.connect()?;
+    // A user who may not read the status can still unlink.
+    let report = ask_json(&mut server, &["STATUS"]).unwrap_or_default();
+    server.call_once(&[b"REGION", b"UNLINK", region.as_bytes()])?;
+    println!("Unlinked {region}. Unless you link again, unlink there too: it retains its changes until it expels this region.");
+
+    let [last_link] = items(&report[0]["links"]) else { return Ok(0) };
+    let is_suspended = last_link["state"] == "suspended";
+    if is_suspended {
+        // The server does this too, but only sees whether its own group was rolled back. The status covers all groups.
+        ask(&mut server, &["NOCOUNTERS"])?;
+    }
+    if is_suspended || last_link["state"] == "expelled" {
+        eprintln!(
+            "warning: this region has missed writes. Before you link it again, empty the namespace with REGION NOCOUNTERS and FLUSHDB in \
+             each group. Otherwise deleted keys return, and its counters can be counted twice."
+        );
+    }
     Ok(0)
 }
 
