@@ -1,65 +1,104 @@
 //! Carries out a [`Step`].
 
-use crate::kubernetes::{Kubernetes, items, name_of};
+use crate::admin::Endpoint;
+use crate::kubernetes::Kubernetes;
 use crate::manifests;
 use crate::resource::{Cluster, RETIRED_LABEL, group_name};
 use crate::state::State;
 use crate::step::{Decision, Step};
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use hyper::StatusCode;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Secret};
+use k8s_openapi::api::policy::v1::Eviction;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, DeleteOptions, ObjectMeta};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+/// The reply to `POST /v1/cluster/rebalance`.
+#[derive(Deserialize)]
+struct RebalancePlan {
+    #[serde(default)]
+    moves: Vec<IgnoredAny>,
+}
 
 /// Returns [`Decision::Wait`] if the object changed since it was observed, or the disruption budget is used up.
 pub(crate) async fn execute(kube: &Kubernetes, cluster: &Cluster, state: &State, step: Step) -> Result<Decision> {
-    match send(kube, cluster, state, &step).await {
-        Ok(()) => Ok(Decision::Run(step)),
-        Err(error) => match error.downcast_ref() {
-            Some(kube::Error::Api(status)) if matches!(status.code, 409 | 429) => Ok(Decision::Wait(status.message.clone())),
-            _ => Err(error),
-        },
+    let Err(error) = send(kube, cluster, state, &step).await else { return Ok(Decision::Run(step)) };
+    match error.downcast_ref() {
+        Some(kube::Error::Api(status)) if status.code == StatusCode::CONFLICT || status.code == StatusCode::TOO_MANY_REQUESTS => {
+            Ok(Decision::Wait(status.message.clone()))
+        }
+        _ => Err(error),
     }
 }
 
 async fn send(kube: &Kubernetes, cluster: &Cluster, state: &State, step: &Step) -> Result<()> {
-    let leader = |group: usize| state.groups[group].leader().and_then(|(member, _)| member.endpoint.as_ref()).context("no leader");
-    let (create, delete) = (PostParams::default(), DeleteParams::background());
+    let post = async |group: usize, route: &str, body| leader(state, group)?.post(route, body).await.map(drop);
     match step {
-        Step::CreateSecret { name, key } => _ = kube.api::<Secret>().create(&create, &manifests::secret(cluster, name, key)?).await?,
-        Step::Apply(manifest) => kube.apply(manifest, false).await?,
-        Step::Delete(manifest) => _ = kube.api_for(manifest).delete(name_of(manifest), &delete).await?,
-        Step::Resize { group, replicas } => kube.apply(&manifests::stateful_set(cluster, state, *group, *replicas), false).await?,
-        Step::Restart { pod, uid } => {
-            let options = json!({ "preconditions": { "uid": uid } });
-            let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod }, "deleteOptions": options });
-            kube.api::<Pod>().create_subresource::<_, Value>("eviction", pod, &create, &eviction).await?;
-        }
-        Step::Replace { pod, resource_version } => {
-            let unchanged = Preconditions { resource_version: Some(resource_version.clone()), uid: None };
-            kube.api::<Pod>().delete(pod, &delete.preconditions(unchanged)).await?;
-        }
-        Step::TransferLeader { group, to } => {
-            _ = leader(*group)?.post("/transfer-leader", json!({ "member": cluster.peer_address(to) })).await?
-        }
-        Step::Retire { claim } => patch_claim(kube, claim, json!({ "metadata": { "labels": { RETIRED_LABEL: "true" } } })).await?,
-        Step::Expand { claim } => {
-            patch_claim(kube, claim, json!({ "spec": { "resources": { "requests": { "storage": cluster.spec.storage.size } } } })).await?;
-        }
-        Step::RemoveMember { group, id } => _ = leader(*group)?.post("/remove", json!({ "member": id })).await?,
-        Step::RemoveGroup(group) => _ = kube.api::<StatefulSet>().delete(&cluster.child(&group_name(*group)), &delete).await?,
-        Step::Drain(group) => _ = leader(0)?.post("/rebalance", json!({ "drain": group_name(*group) })).await?,
-        Step::Rebalance => {
-            let plan = leader(0)?.post("/rebalance", json!({})).await?;
-            let resumes = state.map.as_ref().is_some_and(|map| map.error.is_some());
-            ensure!(resumes || items(&plan["moves"]).next().is_some(), "a group is empty, but no partition can move; check the pins");
-        }
-        Step::FinalizeUpgrade => _ = leader(0)?.post("/finalize-upgrade", json!({})).await?,
+        Step::CreateSecret { name, key } => create_secret(kube, &manifests::secret(cluster, name, key)?).await,
+        Step::Apply(manifest) => kube.apply(manifest).await,
+        Step::Delete(id) => kube.delete(id).await,
+        Step::Resize { group, replicas } => kube.apply(&manifests::stateful_set(cluster, state, *group, *replicas)).await,
+        Step::Restart { pod, uid } => evict(kube, pod, uid).await,
+        Step::Replace { pod, resource_version } => delete_if_unchanged(kube, pod, resource_version).await,
+        Step::Retire { claim } => retire(kube, claim).await,
+        Step::Expand { claim } => expand(kube, claim, &cluster.spec.storage.size).await,
+        Step::RemoveGroup(group) => kube.delete(&manifests::stateful_set_id(cluster, *group)).await,
+        Step::TransferLeader { group, to } => post(*group, "/transfer-leader", json!({ "member": cluster.peer_address(to) })).await,
+        Step::RemoveMember { group, id } => post(*group, "/remove", json!({ "member": id })).await,
+        Step::Drain(group) => post(0, "/rebalance", json!({ "drain": group_name(*group) })).await,
+        Step::Rebalance => rebalance(state).await,
+        Step::FinalizeUpgrade => post(0, "/finalize-upgrade", json!({})).await,
     }
+}
+
+fn leader(state: &State, group: usize) -> Result<&Endpoint> {
+    state.groups[group].leader().and_then(|(member, _)| member.endpoint.as_ref()).context("no leader")
+}
+
+async fn create_secret(kube: &Kubernetes, secret: &Secret) -> Result<()> {
+    kube.api().create(&PostParams::default(), secret).await?;
     Ok(())
 }
 
-async fn patch_claim(kube: &Kubernetes, name: &str, patch: Value) -> Result<()> {
+/// The UID protects a successor that has the pod's name.
+async fn evict(kube: &Kubernetes, pod: &str, uid: &str) -> Result<()> {
+    let same_pod = meta::Preconditions { uid: Some(uid.to_owned()), resource_version: None };
+    let eviction = Eviction {
+        metadata: ObjectMeta { name: Some(pod.to_owned()), ..ObjectMeta::default() },
+        delete_options: Some(DeleteOptions { preconditions: Some(same_pod), ..DeleteOptions::default() }),
+    };
+    kube.api::<Pod>().create_subresource::<_, IgnoredAny>("eviction", pod, &PostParams::default(), &eviction).await?;
+    Ok(())
+}
+
+async fn delete_if_unchanged(kube: &Kubernetes, pod: &str, resource_version: &str) -> Result<()> {
+    let unchanged = Preconditions { resource_version: Some(resource_version.to_owned()), uid: None };
+    kube.api::<Pod>().delete(pod, &DeleteParams::background().preconditions(unchanged)).await?;
+    Ok(())
+}
+
+async fn retire(kube: &Kubernetes, claim: &str) -> Result<()> {
+    let metadata = ObjectMeta { labels: Some([(RETIRED_LABEL.to_owned(), "true".to_owned())].into()), ..ObjectMeta::default() };
+    patch_claim(kube, claim, PersistentVolumeClaim { metadata, ..PersistentVolumeClaim::default() }).await
+}
+
+async fn expand(kube: &Kubernetes, claim: &str, size: &str) -> Result<()> {
+    let spec = PersistentVolumeClaimSpec { resources: Some(manifests::storage_request(size)), ..PersistentVolumeClaimSpec::default() };
+    patch_claim(kube, claim, PersistentVolumeClaim { spec: Some(spec), ..PersistentVolumeClaim::default() }).await
+}
+
+/// Changes only the fields that `patch` has.
+async fn patch_claim(kube: &Kubernetes, name: &str, patch: PersistentVolumeClaim) -> Result<()> {
     kube.api::<PersistentVolumeClaim>().patch(name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+    Ok(())
+}
+
+async fn rebalance(state: &State) -> Result<()> {
+    let plan: RebalancePlan = serde_json::from_value(leader(state, 0)?.post("/rebalance", json!({})).await?)?;
+    let resumes = state.map.as_ref().is_some_and(|map| map.error.is_some());
+    ensure!(resumes || !plan.moves.is_empty(), "a group is empty, but no partition can move; check the pins");
     Ok(())
 }

@@ -4,13 +4,17 @@
 //! and reports it (`status`). Nothing is remembered between passes, so the process may be killed at any point. It polls instead of
 //! watching, because the members' health is not in the Kubernetes API.
 
+mod additions;
 mod admin;
+mod digest;
+mod environment;
 mod execute;
 mod kubernetes;
 mod manifests;
 mod observe;
 mod plan;
 mod pod;
+mod pod_status;
 mod prepare;
 mod reconcile;
 mod resource;

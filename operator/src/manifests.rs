@@ -1,105 +1,208 @@
 //! The Kubernetes objects of a cluster. The resource owns all but the Secrets and claims, which outlive it.
 
-use crate::pod;
-use crate::resource::{Backup, CLUSTER_LABEL, Cluster, DIGEST_ANNOTATION, group_name};
+use crate::additions::Additions;
+use crate::kubernetes::{Manifest, Namespaced, ObjectId};
+use crate::resource::{Backup, Cluster, group_name};
 use crate::state::State;
+use crate::{digest, pod};
 use anyhow::{Result, anyhow};
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
+use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, Secret, Service, ServicePort, ServiceSpec, VolumeResourceRequirements,
+};
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
-const BACKUP_SECONDS_MAX: u32 = 24 * 3600;
+#[cfg(test)]
+mod tests;
+
+const BACKUP_SECONDS_MAX: i64 = 24 * 3600;
+const BACKUP_RETRIES: i32 = 3;
+const SECRET_BYTES: usize = 24;
 
 /// The objects that follow the spec directly. StatefulSets keep their size, which only a step changes.
-pub(crate) fn all(cluster: &Cluster, state: &State) -> Vec<Value> {
-    let members = pod::labels(cluster, None);
-    let ports: Value = cluster.ports().map(|(name, port)| json!({ "name": name, "port": port, "targetPort": name })).collect();
-    let headless = json!({ "selector": members, "ports": ports, "clusterIP": "None", "publishNotReadyAddresses": true });
-    let budget = json!({ "selector": { "matchLabels": members }, "maxUnavailable": 1 });
-    let mut all = vec![
-        owned(cluster, "v1", "Service", &cluster.name, json!({ "spec": { "selector": members, "ports": ports } })),
-        owned(cluster, "v1", "Service", &cluster.child("nodes"), json!({ "spec": headless })),
-        owned(cluster, "policy/v1", "PodDisruptionBudget", &cluster.name, json!({ "spec": budget })),
-        discovery(cluster, state),
-    ];
-    all.extend(cluster.spec.backup.as_ref().map(|backup| cron_job(cluster, schedule(cluster, state, backup))));
-    let groups = state.groups.iter().filter(|group| group.stateful_set.is_some());
-    all.extend(groups.map(|group| stateful_set(cluster, state, group.index, group.members.len())));
+pub(crate) fn all(cluster: &Cluster, state: &State) -> Vec<Manifest> {
+    let mut all = vec![client_service(cluster), headless_service(cluster), disruption_budget(cluster), discovery(cluster, state)];
+    if let Some(backup) = &cluster.spec.backup {
+        all.push(cron_job(cluster, state, backup));
+    }
+    for group in state.groups.iter().filter(|group| group.stateful_set.is_some()) {
+        all.push(stateful_set(cluster, state, group.index, group.members.len()));
+    }
     all
+}
+
+fn client_service(cluster: &Cluster) -> Manifest {
+    let service = Service { metadata: owned(cluster, cluster.name.clone()), spec: Some(service_spec(cluster)), status: None };
+    finish(service)
+}
+
+/// Gives each member a DNS name, which its peers need before it is ready.
+fn headless_service(cluster: &Cluster) -> Manifest {
+    let spec = ServiceSpec { cluster_ip: Some("None".to_owned()), publish_not_ready_addresses: Some(true), ..service_spec(cluster) };
+    finish(Service { metadata: owned(cluster, cluster.child("nodes")), spec: Some(spec), status: None })
+}
+
+fn service_spec(cluster: &Cluster) -> ServiceSpec {
+    let ports = cluster.ports().map(|(name, port)| ServicePort {
+        name: Some(name.to_owned()),
+        port: port.into(),
+        target_port: Some(IntOrString::String(name.to_owned())),
+        ..ServicePort::default()
+    });
+    ServiceSpec { selector: Some(pod::labels(cluster, None)), ports: Some(ports.collect()), ..ServiceSpec::default() }
+}
+
+fn disruption_budget(cluster: &Cluster) -> Manifest {
+    let spec = PodDisruptionBudgetSpec {
+        selector: Some(pod::selector(cluster, None)),
+        max_unavailable: Some(IntOrString::Int(1)),
+        ..PodDisruptionBudgetSpec::default()
+    };
+    finish(PodDisruptionBudget { metadata: owned(cluster, cluster.name.clone()), spec: Some(spec), status: None })
 }
 
 /// What a member reads as it starts. It is not part of the pod template, so scaling restarts nothing.
 ///
 /// Once the cluster has served, `join` replaces `peers` and `restore` for good. A group that loses all its volumes then stays down,
 /// instead of serving empty or old data.
-fn discovery(cluster: &Cluster, state: &State) -> Value {
+fn discovery(cluster: &Cluster, state: &State) -> Manifest {
     let seeds: Vec<_> = first_pods(cluster, state).map(|pod| cluster.peer_address(&pod)).collect();
-    let is_founded =
-        state.is_founded || state.is_available() && state.map.iter().flat_map(|map| &map.groups).all(|entry| entry.state != "restoring");
-    let mut data = json!({ "seeds": seeds.join(",") });
-    data[if is_founded { "join" } else { "peers" }] = json!(seeds.join(","));
-    if !is_founded && cluster.spec.restore.is_some() {
-        data["restore"] = json!(if cluster.spec.groups > 1 { "cluster" } else { "single" });
+    let seeds = seeds.join(",");
+    let is_restoring = state.map.iter().flat_map(|map| &map.groups).any(|entry| entry.state == "restoring");
+    let is_founded = state.is_founded || (state.is_available() && !is_restoring);
+
+    let mut data = BTreeMap::from([("seeds".to_owned(), seeds.clone())]);
+    if is_founded {
+        data.insert("join".to_owned(), seeds);
+    } else {
+        data.insert("peers".to_owned(), seeds);
+        if cluster.spec.restore.is_some() {
+            let scope = if cluster.spec.groups > 1 { "cluster" } else { "single" };
+            data.insert("restore".to_owned(), scope.to_owned());
+        }
     }
-    owned(cluster, "v1", "ConfigMap", &cluster.child("discovery"), json!({ "data": data }))
+    finish(ConfigMap { metadata: owned(cluster, cluster.child("discovery")), data: Some(data), ..ConfigMap::default() })
 }
 
+/// The members of the first group, or those that it will start with.
 fn first_pods(cluster: &Cluster, state: &State) -> impl Iterator<Item = String> {
-    let size = state.groups[0].members.len();
-    (0..if size == 0 { cluster.spec.replicas } else { size }).map(|ordinal| cluster.pod_name(0, ordinal))
+    let existing = state.groups[0].members.len();
+    let count = if existing == 0 { cluster.spec.replicas } else { existing };
+    (0..count).map(|ordinal| cluster.pod_name(0, ordinal))
 }
 
-pub(crate) fn stateful_set(cluster: &Cluster, state: &State, group: usize, replicas: usize) -> Value {
+pub(crate) fn stateful_set_id(cluster: &Cluster, group: usize) -> ObjectId {
+    ObjectId::of::<StatefulSet>(cluster.child(&group_name(group)))
+}
+
+pub(crate) fn stateful_set(cluster: &Cluster, state: &State, group: usize, replicas: usize) -> Manifest {
+    // A claim template is immutable, so a larger size reaches the claims one by one instead.
     let size = state.groups[group].stateful_set.as_ref().map_or(&cluster.spec.storage.size, |set| &set.claim_size);
-    let mut claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": size } } });
-    if let Some(class) = &cluster.spec.storage.class_name {
-        claim["storageClassName"] = json!(class);
-    }
-    let spec = json!({
-        "replicas": replicas,
-        "serviceName": cluster.child("nodes"),
-        "podManagementPolicy": "Parallel",
-        "updateStrategy": { "type": "OnDelete" },
-        "selector": { "matchLabels": pod::labels(cluster, Some(group)) },
-        "template": pod::member(cluster, state, group),
-        "volumeClaimTemplates": [{ "metadata": { "name": "data" }, "spec": claim }],
-    });
-    owned(cluster, "apps/v1", "StatefulSet", &cluster.child(&group_name(group)), json!({ "spec": spec }))
+    let claim = PersistentVolumeClaim {
+        metadata: ObjectMeta { name: Some(pod::DATA_VOLUME.to_owned()), ..ObjectMeta::default() },
+        spec: Some(PersistentVolumeClaimSpec {
+            access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
+            resources: Some(storage_request(size)),
+            storage_class_name: cluster.spec.storage.class_name.clone(),
+            ..PersistentVolumeClaimSpec::default()
+        }),
+        status: None,
+    };
+    let spec = StatefulSetSpec {
+        replicas: Some(replicas.try_into().expect("a group has few members")),
+        service_name: Some(cluster.child("nodes")),
+        pod_management_policy: Some("Parallel".to_owned()),
+        update_strategy: Some(StatefulSetUpdateStrategy { type_: Some("OnDelete".to_owned()), rolling_update: None }),
+        selector: pod::selector(cluster, Some(group)),
+        template: pod::member(cluster, state, group),
+        volume_claim_templates: Some(vec![claim]),
+        ..StatefulSetSpec::default()
+    };
+    let set = StatefulSet { metadata: owned(cluster, stateful_set_id(cluster, group).name), spec: Some(spec), status: None };
+    finish_with_pod(set, "/spec/template/spec", &Additions::for_members(&cluster.spec))
 }
 
-pub(crate) fn check_pod(cluster: &Cluster, state: &State) -> Value {
-    owned(cluster, "v1", "Pod", &cluster.child("check"), pod::check(cluster, state))
+pub(crate) fn storage_request(size: &str) -> VolumeResourceRequirements {
+    let requests = [("storage".to_owned(), Quantity(size.to_owned()))];
+    VolumeResourceRequirements { requests: Some(requests.into()), limits: None }
 }
 
-pub(crate) fn cron_job(cluster: &Cluster, spec: Value) -> Value {
-    owned(cluster, "batch/v1", "CronJob", &cluster.child("backup"), json!({ "spec": spec }))
+pub(crate) fn check_pod(cluster: &Cluster, state: &State) -> Manifest {
+    let mut metadata = owned(cluster, cluster.child("check"));
+    // The pod's own digest is computed from this one, which ties it to the member template that it checks.
+    metadata.annotations = Some([(digest::ANNOTATION.to_owned(), pod::member_digest(cluster, state, 0))].into());
+    let check = Pod { metadata, spec: Some(pod::check(cluster)), status: None };
+    finish_with_pod(check, "/spec", &Additions::for_jobs(&cluster.spec))
 }
 
-fn schedule(cluster: &Cluster, state: &State, backup: &Backup) -> Value {
+pub(crate) fn cron_job_id(cluster: &Cluster) -> ObjectId {
+    ObjectId::of::<CronJob>(cluster.child("backup"))
+}
+
+fn cron_job(cluster: &Cluster, state: &State, backup: &Backup) -> Manifest {
     let is_sharded = state.groups[1..].iter().any(|group| group.stateful_set.is_some());
-    let template = pod::backup(cluster, backup, is_sharded, first_pods(cluster, state).map(|pod| cluster.pod_host(&pod)).collect());
-    json!({
-        "schedule": backup.schedule,
-        "timeZone": "Etc/UTC",
-        "concurrencyPolicy": "Forbid",
-        "suspend": !state.is_founded,
-        "jobTemplate": { "spec": { "activeDeadlineSeconds": BACKUP_SECONDS_MAX, "backoffLimit": 3, "template": template } },
+    let hosts = first_pods(cluster, state).map(|pod| cluster.pod_host(&pod)).collect();
+    let job = JobSpec {
+        active_deadline_seconds: Some(BACKUP_SECONDS_MAX),
+        backoff_limit: Some(BACKUP_RETRIES),
+        template: pod::backup(cluster, backup, is_sharded, hosts),
+        ..JobSpec::default()
+    };
+    let spec = CronJobSpec {
+        schedule: backup.schedule.clone(),
+        time_zone: Some("Etc/UTC".to_owned()),
+        concurrency_policy: Some("Forbid".to_owned()),
+        suspend: Some(!state.is_founded),
+        job_template: JobTemplateSpec { metadata: None, spec: Some(job) },
+        ..CronJobSpec::default()
+    };
+    let cron_job = CronJob { metadata: owned(cluster, cron_job_id(cluster).name), spec: Some(spec), status: None };
+    finish_with_pod(cron_job, "/spec/jobTemplate/spec/template/spec", &Additions::for_jobs(&cluster.spec))
+}
+
+/// A Secret with a random value.
+pub(crate) fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<Secret> {
+    let random = ring::rand::generate::<[u8; SECRET_BYTES]>(&ring::rand::SystemRandom::new()).map_err(|_| anyhow!("no random numbers"))?;
+    Ok(Secret {
+        metadata: labelled(cluster, name.to_owned()),
+        string_data: Some([(key.to_owned(), digest::hex(&random.expose()))].into()),
+        ..Secret::default()
     })
 }
 
-pub(crate) fn secret(cluster: &Cluster, name: &str, key: &str) -> Result<Secret> {
-    let random = ring::rand::generate::<[u8; 24]>(&ring::rand::SystemRandom::new()).map_err(|_| anyhow!("no random numbers"))?;
-    let metadata = json!({ "name": name, "labels": { CLUSTER_LABEL: cluster.name } });
-    Ok(serde_json::from_value(json!({ "metadata": metadata, "stringData": { key: pod::hex(&random.expose()) } }))?)
+fn labelled(cluster: &Cluster, name: String) -> ObjectMeta {
+    ObjectMeta { name: Some(name), labels: Some(cluster.labels()), ..ObjectMeta::default() }
 }
 
-fn owned(cluster: &Cluster, api_version: &str, kind: &str, name: &str, mut object: Value) -> Value {
-    let mut owner = cluster.reference();
-    owner["controller"] = json!(true);
-    object["apiVersion"] = json!(api_version);
-    object["kind"] = json!(kind);
-    object["metadata"]["name"] = json!(name);
-    object["metadata"]["labels"] = json!({ CLUSTER_LABEL: cluster.name });
-    object["metadata"]["ownerReferences"] = json!([owner]);
-    object["metadata"]["annotations"][DIGEST_ANNOTATION] = pod::digest(&object);
-    object
+fn owned(cluster: &Cluster, name: String) -> ObjectMeta {
+    ObjectMeta { owner_references: Some(vec![cluster.owner_reference()]), ..labelled(cluster, name) }
+}
+
+fn finish<K: Namespaced + Serialize>(object: K) -> Manifest {
+    serialize(object, |object| json!(object))
+}
+
+/// `pod_spec` is a JSON pointer to the object's `PodSpec`.
+fn finish_with_pod<K: Namespaced + Serialize>(object: K, pod_spec: &str, additions: &Additions) -> Manifest {
+    serialize(object, |object| {
+        let mut json = json!(object);
+        additions.add_to(json.pointer_mut(pod_spec).expect("the object has a pod"));
+        json
+    })
+}
+
+/// Annotates an object with the digest of what `to_json` makes of it.
+fn serialize<K: Namespaced>(mut object: K, to_json: impl Fn(&K) -> Value) -> Manifest {
+    let digest = digest::compute(&to_json(&object));
+    let metadata = object.meta_mut();
+    metadata.annotations.get_or_insert_default().insert(digest::ANNOTATION.to_owned(), digest.clone());
+    let id = ObjectId::of::<K>(metadata.name.clone().expect("the object has a name"));
+    Manifest { id, digest, json: to_json(&object) }
 }

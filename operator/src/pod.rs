@@ -1,189 +1,240 @@
-//! The pod templates of members, configuration checks and backups. Any change to a member's template causes a rolling restart.
+//! The pod templates of members, configuration checks and backups, without the user's [`Additions`].
+//!
+//! Any change to a member's template causes a rolling restart.
 
-use crate::kubernetes::items;
-use crate::resource::{Backup, CLUSTER_LABEL, Cluster, DIGEST_ANNOTATION, PEER_PORT, Restore, group_name};
+use crate::additions::{Additions, variable_secrets};
+use crate::digest;
+use crate::environment::{self, DRAIN_SECONDS, discovered, pod_name, variable};
+use crate::resource::{Backup, Cluster, PEER_PORT, Restore, group_name};
 use crate::state::State;
-use serde_json::{Map, Value, json};
+use k8s_openapi::api::core::v1::{
+    Capabilities, Container, ContainerPort, EmptyDirVolumeSource, HTTPGetAction, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
+    ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::json;
 use std::collections::BTreeMap;
 
-const DRAIN_SECONDS: u64 = 5;
+pub(crate) const SERVER_CONTAINER: &str = "corewheel";
+pub(crate) const DATA_VOLUME: &str = "data";
+pub(crate) const TLS_VOLUME: &str = "tls";
+const TEMPORARY_VOLUME: &str = "temporary";
 
-/// Selects the members of a cluster or of one group.
-pub(crate) fn labels(cluster: &Cluster, group: Option<usize>) -> Value {
-    let mut labels = json!({ "app.kubernetes.io/name": "corewheel", CLUSTER_LABEL: cluster.name });
+/// The ID of the image's user, and of its group.
+const USER_ID: i64 = 999;
+/// How long a member may take to stop after it has drained.
+const SHUTDOWN_SECONDS: i64 = 60;
+const PROBE_TIMEOUT_SECONDS: i32 = 5;
+
+struct ProbePolicy {
+    path: &'static str,
+    period_seconds: i32,
+    failures_max: i32,
+}
+
+/// A start may take an hour.
+const STARTUP: ProbePolicy = ProbePolicy { path: "/livez", period_seconds: 5, failures_max: 720 };
+const LIVENESS: ProbePolicy = ProbePolicy { path: "/livez", period_seconds: 10, failures_max: 6 };
+const READINESS: ProbePolicy = ProbePolicy { path: "/readyz", period_seconds: 2, failures_max: 2 };
+
+/// The labels of the members of a cluster or of one group.
+pub(crate) fn labels(cluster: &Cluster, group: Option<usize>) -> BTreeMap<String, String> {
+    let mut labels = cluster.labels();
+    labels.insert("app.kubernetes.io/name".to_owned(), "corewheel".to_owned());
     if let Some(group) = group {
-        labels["corewheel.io/group"] = json!(group_name(group));
+        labels.insert("corewheel.io/group".to_owned(), group_name(group));
     }
     labels
 }
 
-pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> Value {
-    let scheme = if cluster.spec.tls_secret.is_some() { "HTTPS" } else { "HTTP" };
-    let probe = |path, period, failures| {
-        let request = json!({ "path": path, "port": "http", "scheme": scheme });
-        json!({ "httpGet": request, "periodSeconds": period, "timeoutSeconds": 5, "failureThreshold": failures })
-    };
-    let ports = cluster.ports().chain([("peer", PEER_PORT)]).map(|(name, port)| json!({ "name": name, "containerPort": port }));
-    let server = json!({
-        "name": "corewheel", "args": ["server"], "env": server_env(cluster, group), "ports": ports.collect::<Value>(),
-        "startupProbe": probe("/livez", 5, 720), "livenessProbe": probe("/livez", 10, 6), "readinessProbe": probe("/readyz", 2, 2),
-    });
-    let labels = labels(cluster, Some(group));
-    let spread = |key| json!({ "topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": { "matchLabels": labels } });
-    let mut spec = pod(cluster, server);
-    spec["topologySpreadConstraints"] = json!([spread("kubernetes.io/hostname"), spread("topology.kubernetes.io/zone")]);
-    if let Some(backup) = &cluster.spec.restore {
-        spec["initContainers"] = json!([restore(cluster, backup, group)]);
-    }
-    // The server reads its certificate and variables at startup, so a change must change the digest. The random peer secret keeps
-    // those who can read the digest from guessing a variable.
-    let certificate = cluster.spec.tls_secret.as_ref().and_then(|name| state.secret(name, "tls.crt"));
-    let salt = state.secret(&cluster.child("peers"), "peer-secret");
-    let variables: Vec<_> = cluster.variable_secrets().map(|(name, _)| (state.secrets.get(name), salt)).collect();
-    let digest = digest(&json!([spec, certificate, variables]));
-    json!({ "metadata": { "labels": labels, "annotations": { DIGEST_ANNOTATION: digest } }, "spec": spec })
+pub(crate) fn selector(cluster: &Cluster, group: Option<usize>) -> LabelSelector {
+    LabelSelector { match_labels: Some(labels(cluster, group)), match_expressions: None }
 }
 
-fn server_env(cluster: &Cluster, group: usize) -> Vec<Value> {
-    let mut settings = BTreeMap::from([("drain-delay-s".to_owned(), json!(DRAIN_SECONDS))]);
-    settings.extend(cluster.spec.settings.clone());
-    let mut set = |name: &str, value: &str| settings.insert(name.to_owned(), json!(value));
-    for (name, port) in cluster.ports() {
-        set(&if name == "resp" { "port".to_owned() } else { format!("{name}-port") }, &port.to_string());
+pub(crate) fn member(cluster: &Cluster, state: &State, group: usize) -> PodTemplateSpec {
+    let metadata = ObjectMeta {
+        labels: Some(labels(cluster, Some(group))),
+        annotations: Some([(digest::ANNOTATION.to_owned(), member_digest(cluster, state, group))].into()),
+        ..ObjectMeta::default()
+    };
+    PodTemplateSpec { metadata: Some(metadata), spec: Some(member_spec(cluster, group)) }
+}
+
+/// Covers all that a member reads at startup, which includes its certificate and the values of its variables.
+pub(crate) fn member_digest(cluster: &Cluster, state: &State, group: usize) -> String {
+    let mut spec = json!(member_spec(cluster, group));
+    Additions::for_members(&cluster.spec).add_to(&mut spec);
+    let certificate = cluster.spec.tls_secret.as_ref().and_then(|name| state.secret(name, "tls.crt"));
+    // The random peer secret keeps those who can read the digest from guessing a variable.
+    let salt = state.secret(&cluster.child("peers"), "peer-secret");
+    let variables: Vec<_> = variable_secrets(&cluster.spec).map(|secret| (state.secrets.get(&secret.name), salt)).collect();
+    digest::compute(&json!([spec, certificate, variables]))
+}
+
+fn member_spec(cluster: &Cluster, group: usize) -> PodSpec {
+    let spread = |topology_key: &str| TopologySpreadConstraint {
+        topology_key: topology_key.to_owned(),
+        max_skew: 1,
+        when_unsatisfiable: "ScheduleAnyway".to_owned(),
+        label_selector: Some(selector(cluster, Some(group))),
+        ..TopologySpreadConstraint::default()
+    };
+    PodSpec {
+        topology_spread_constraints: Some(vec![spread("kubernetes.io/hostname"), spread("topology.kubernetes.io/zone")]),
+        init_containers: cluster.spec.restore.as_ref().map(|source| vec![restore(cluster, source, group)]),
+        ..pod_spec(cluster, server(cluster, group))
     }
-    set("requirepass-file", "/run/secrets/password/password");
-    set("peer-secret-file", "/run/secrets/peers/peer-secret");
-    set("peer-listen", &format!("0.0.0.0:{PEER_PORT}"));
-    set("peer-advertise", &cluster.peer_address("$(POD_NAME)"));
-    if cluster.spec.tls_secret.is_some() {
-        set("tls-cert-file", "/run/secrets/tls/tls.crt");
-        set("tls-key-file", "/run/secrets/tls/tls.key");
+}
+
+fn server(cluster: &Cluster, group: usize) -> Container {
+    let ports = cluster.ports().chain([("peer", PEER_PORT)]).map(|(name, port)| ContainerPort {
+        name: Some(name.to_owned()),
+        container_port: port.into(),
+        ..ContainerPort::default()
+    });
+    Container {
+        args: Some(strings(["server"])),
+        env: Some(environment::of_member(cluster, group)),
+        ports: Some(ports.collect()),
+        startup_probe: Some(probe(cluster, &STARTUP)),
+        liveness_probe: Some(probe(cluster, &LIVENESS)),
+        readiness_probe: Some(probe(cluster, &READINESS)),
+        ..container(cluster, SERVER_CONTAINER)
+    }
+}
+
+fn probe(cluster: &Cluster, policy: &ProbePolicy) -> Probe {
+    let scheme = if cluster.spec.tls_secret.is_some() { "HTTPS" } else { "HTTP" };
+    let request = HTTPGetAction {
+        path: Some(policy.path.to_owned()),
+        port: IntOrString::String("http".to_owned()),
+        scheme: Some(scheme.to_owned()),
+        ..HTTPGetAction::default()
+    };
+    Probe {
+        http_get: Some(request),
+        period_seconds: Some(policy.period_seconds),
+        timeout_seconds: Some(PROBE_TIMEOUT_SECONDS),
+        failure_threshold: Some(policy.failures_max),
+        ..Probe::default()
+    }
+}
+
+fn restore(cluster: &Cluster, source: &Restore, group: usize) -> Container {
+    let mut args = vec!["--from", &source.from, "--backup", &source.backup];
+    if source.raise_counters {
+        args.push("--raise-counters");
     }
     if cluster.spec.encryption_secret.is_some() {
-        set("encryption-key-file", "/run/secrets/encryption/keys");
+        args.push("--encryption-key-file=/run/secrets/encryption/keys");
     }
-    if let Some(backup) = &cluster.spec.backup {
-        set("backup-to", &backup.to);
-    }
-    let mut env = match group {
-        0 => vec![pod_name(), discovered(cluster, "COREWHEEL_PEERS", "peers"), discovered(cluster, "COREWHEEL_JOIN", "join")],
-        _ => vec![pod_name(), variable("COREWHEEL_GROUP", group_name(group)), discovered(cluster, "COREWHEEL_JOIN", "seeds")],
-    };
-    env.push(discovered(cluster, "SEEDS", "seeds"));
-    env.extend(settings.iter().map(|(name, value)| {
-        let name = format!("COREWHEEL_{}", name.to_uppercase().replace('-', "_"));
-        value.as_str().map_or_else(|| variable(&name, value), |text| variable(&name, text))
-    }));
-    env
-}
-
-fn restore(cluster: &Cluster, restore: &Restore, group: usize) -> Value {
-    let mut args = vec!["--from", &restore.from, "--backup", &restore.backup];
-    args.extend(restore.raise_counters.then_some("--raise-counters"));
-    args.extend(cluster.spec.encryption_secret.as_ref().map(|_| "--encryption-key-file=/run/secrets/encryption/keys"));
-    let env = [
+    let env = vec![
         pod_name(),
         variable("GROUP", group_name(group)),
         discovered(cluster, "RESTORE", "restore"),
         discovered(cluster, "SEEDS", "seeds"),
     ];
-    container(
-        cluster,
-        json!({ "name": "restore", "command": ["bash", "-c", include_str!("restore.sh"), "restore"], "args": args, "env": env }),
-    )
+    Container { args: Some(strings(args)), env: Some(env), ..script(cluster, "restore", include_str!("restore.sh")) }
 }
 
-/// Its annotations tie it to the member template that it checks.
-pub(crate) fn check(cluster: &Cluster, state: &State) -> Value {
-    let mut env = server_env(cluster, 0);
-    env.retain(|entry| entry["valueFrom"]["configMapKeyRef"].is_null());
-    let spec = job(cluster, json!({ "name": "check", "args": ["config", "check"], "env": env }));
-    json!({ "metadata": { "annotations": member(cluster, state, 0)["metadata"]["annotations"] }, "spec": spec })
+pub(crate) fn check(cluster: &Cluster) -> PodSpec {
+    let main =
+        Container { args: Some(strings(["config", "check"])), env: Some(environment::of_check(cluster)), ..container(cluster, "check") };
+    job_spec(cluster, main)
 }
 
-pub(crate) fn backup(cluster: &Cluster, backup: &Backup, is_sharded: bool, hosts: Vec<String>) -> Value {
+pub(crate) fn backup(cluster: &Cluster, backup: &Backup, is_sharded: bool, hosts: Vec<String>) -> PodTemplateSpec {
     let mut env: Vec<_> = cluster.ports().map(|(name, port)| variable(&format!("{}_PORT", name.to_uppercase()), port)).collect();
-    env.extend([variable("STORE", &backup.to), variable("KEEP", backup.keep)]);
-    env.extend([variable("SHARDED", is_sharded), variable("SERVICE", cluster.service_host())]);
-    let script = json!({ "name": "backup", "command": ["bash", "-c", include_str!("backup.sh"), "backup"], "args": hosts, "env": env });
-    json!({ "metadata": { "labels": { CLUSTER_LABEL: cluster.name } }, "spec": job(cluster, script) })
+    env.extend([
+        variable("STORE", &backup.to),
+        variable("KEEP", backup.keep),
+        variable("SHARDED", is_sharded),
+        variable("SERVICE", cluster.service_host()),
+    ]);
+    let main = Container { args: Some(hosts), env: Some(env), ..script(cluster, "backup", include_str!("backup.sh")) };
+    let metadata = ObjectMeta { labels: Some(cluster.labels()), ..ObjectMeta::default() };
+    PodTemplateSpec { metadata: Some(metadata), spec: Some(job_spec(cluster, main)) }
 }
 
-/// A small pod that runs once. It must fit beside the members, whatever their size and anti-affinity.
-fn job(cluster: &Cluster, main: Value) -> Value {
-    let mut spec = pod(cluster, main);
-    spec["restartPolicy"] = json!("Never");
-    spec["affinity"] = spec["affinity"].get("nodeAffinity").map_or(json!({}), |nodes| json!({ "nodeAffinity": nodes }));
-    spec["containers"][0]["resources"] = json!({ "limits": { "cpu": "200m", "memory": "256Mi" } });
-    spec["volumes"] = items(&spec["volumes"]).cloned().chain([json!({ "name": "data", "emptyDir": {} })]).collect();
+/// A small pod that runs once, and has no claim.
+fn job_spec(cluster: &Cluster, main: Container) -> PodSpec {
+    let limits = [("cpu", "200m"), ("memory", "256Mi")].map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())));
+    let resources = ResourceRequirements { limits: Some(limits.into()), ..ResourceRequirements::default() };
+    let mut spec = pod_spec(cluster, Container { resources: Some(resources), ..main });
+    spec.restart_policy = Some("Never".to_owned());
+    spec.volumes.get_or_insert_default().push(empty_volume(DATA_VOLUME));
     spec
 }
 
-fn pod(cluster: &Cluster, main: Value) -> Value {
-    let volumes = secrets(cluster).map(|(name, secret)| json!({ "name": name, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
-    let spec = json!({
+/// What all pods have in common.
+fn pod_spec(cluster: &Cluster, main: Container) -> PodSpec {
+    let mut volumes: Vec<_> = secrets(cluster).map(|(name, secret)| secret_volume(name, secret)).collect();
+    volumes.push(empty_volume(TEMPORARY_VOLUME));
+    let security = PodSecurityContext {
+        run_as_non_root: Some(true),
+        run_as_user: Some(USER_ID),
+        run_as_group: Some(USER_ID),
+        fs_group: Some(USER_ID),
+        fs_group_change_policy: Some("OnRootMismatch".to_owned()),
+        seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
+        ..PodSecurityContext::default()
+    };
+    PodSpec {
         // Service links would add COREWHEEL_* variables, which the server would read as settings.
-        "enableServiceLinks": false,
-        "automountServiceAccountToken": false,
-        "terminationGracePeriodSeconds": DRAIN_SECONDS + 60,
-        "securityContext": {
-            "runAsNonRoot": true, "runAsUser": 999, "runAsGroup": 999, "fsGroup": 999, "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": { "type": "RuntimeDefault" },
-        },
-        "containers": [container(cluster, main)],
-        "volumes": volumes.chain([json!({ "name": "temporary", "emptyDir": {} })]).collect::<Value>(),
-    });
-    extend(spec, &cluster.spec.pod)
-}
-
-fn container(cluster: &Cluster, mut container: Value) -> Value {
-    let mounts = secrets(cluster).map(|(name, _)| (name, format!("/run/secrets/{name}")));
-    let mounts = mounts.chain([("data", "/data".to_owned()), ("temporary", "/tmp".to_owned())]);
-    container["volumeMounts"] = mounts.map(|(name, path)| json!({ "name": name, "mountPath": path })).collect();
-    container["image"] = json!(format!("{}:{}", cluster.spec.image, cluster.spec.version));
-    container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
-    container["securityContext"] =
-        json!({ "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": { "drop": ["ALL"] } });
-    extend(container, &cluster.spec.container)
-}
-
-/// Adds the user's fields. Lists are appended, and the fields of an object replace those of the same name.
-fn extend(mut object: Value, fields: &Map<String, Value>) -> Value {
-    for (name, value) in fields {
-        match (&mut object[name], value.clone()) {
-            (Value::Array(ours), Value::Array(theirs)) => ours.extend(theirs),
-            (Value::Object(ours), Value::Object(theirs)) => ours.extend(theirs),
-            (ours, theirs) => *ours = theirs,
-        }
+        enable_service_links: Some(false),
+        automount_service_account_token: Some(false),
+        termination_grace_period_seconds: Some(DRAIN_SECONDS + SHUTDOWN_SECONDS),
+        security_context: Some(security),
+        containers: vec![main],
+        volumes: Some(volumes),
+        ..PodSpec::default()
     }
-    object
+}
+
+fn script(cluster: &Cluster, name: &str, source: &str) -> Container {
+    // The argument after the source becomes `$0`.
+    Container { command: Some(strings(["bash", "-c", source, name])), ..container(cluster, name) }
+}
+
+/// What all containers have in common.
+fn container(cluster: &Cluster, name: &str) -> Container {
+    let mount = |volume: &str, path: &str| VolumeMount { name: volume.to_owned(), mount_path: path.to_owned(), ..VolumeMount::default() };
+    let mut mounts: Vec<_> = secrets(cluster).map(|(volume, _)| mount(volume, &format!("/run/secrets/{volume}"))).collect();
+    mounts.extend([mount(DATA_VOLUME, "/data"), mount(TEMPORARY_VOLUME, "/tmp")]);
+    let security = SecurityContext {
+        allow_privilege_escalation: Some(false),
+        read_only_root_filesystem: Some(true),
+        capabilities: Some(Capabilities { drop: Some(strings(["ALL"])), add: None }),
+        ..SecurityContext::default()
+    };
+    Container {
+        name: name.to_owned(),
+        image: Some(format!("{}:{}", cluster.spec.image, cluster.spec.version)),
+        volume_mounts: Some(mounts),
+        termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
+        security_context: Some(security),
+        ..Container::default()
+    }
 }
 
 /// The name of each secret volume, with its Secret.
 fn secrets(cluster: &Cluster) -> impl Iterator<Item = (&'static str, String)> {
-    let optional = [("tls", &cluster.spec.tls_secret), ("encryption", &cluster.spec.encryption_secret)];
+    let optional = [(TLS_VOLUME, &cluster.spec.tls_secret), ("encryption", &cluster.spec.encryption_secret)];
     let optional = optional.into_iter().filter_map(|(name, secret)| Some((name, secret.clone()?)));
     [("password", cluster.password_secret()), ("peers", cluster.child("peers"))].into_iter().chain(optional)
 }
 
-fn variable(name: &str, value: impl ToString) -> Value {
-    json!({ "name": name, "value": value.to_string() })
+fn secret_volume(name: &str, secret: String) -> Volume {
+    let source = SecretVolumeSource { secret_name: Some(secret), default_mode: Some(0o440), ..SecretVolumeSource::default() };
+    Volume { name: name.to_owned(), secret: Some(source), ..Volume::default() }
 }
 
-fn pod_name() -> Value {
-    json!({ "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } })
+fn empty_volume(name: &str) -> Volume {
+    Volume { name: name.to_owned(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() }
 }
 
-/// Every member requires `seeds`, so that none starts without the ConfigMap and founds a cluster of its own.
-fn discovered(cluster: &Cluster, name: &str, key: &str) -> Value {
-    let source = json!({ "name": cluster.child("discovery"), "key": key, "optional": key != "seeds" });
-    json!({ "name": name, "valueFrom": { "configMapKeyRef": source } })
-}
-
-pub(crate) fn digest(value: &Value) -> Value {
-    json!(hex(&ring::digest::digest(&ring::digest::SHA256, value.to_string().as_bytes()).as_ref()[..16]))
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+fn strings<'a>(items: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    items.into_iter().map(str::to_owned).collect()
 }

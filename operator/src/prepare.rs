@@ -3,14 +3,16 @@
 //! The API server validates all changed manifests in a dry run before the first is applied. A new pod template must also pass
 //! `corewheel config check` in a pod of its own, because only the requested version knows its settings.
 
-use crate::kubernetes::{Kubernetes, describe, items, name_of, text};
-use crate::observe::{digest_of, has_failed, pod_problem};
+use crate::additions::{variable_secrets, volume_mounts};
+use crate::kubernetes::{Kubernetes, ObjectId, describe, label};
 use crate::resource::{CLUSTER_LABEL, Cluster};
 use crate::state::State;
 use crate::step::{Decision, Step};
-use crate::{manifests, pod};
+use crate::{digest, manifests, pod, pod_status};
 use anyhow::{Result, ensure};
-use serde_json::{Value, json};
+use hyper::StatusCode;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::path::Path;
 
 /// Returns `None` if everything is up to date.
@@ -20,16 +22,17 @@ pub(crate) async fn decide(kube: &Kubernetes, cluster: &Cluster, state: &State) 
     }
     let mut changed = Vec::new();
     for manifest in manifests::all(cluster, state) {
-        if read(kube, cluster, &manifest).await?.is_none_or(|live| digest_of(&live) != digest_of(&manifest)) {
+        let live = read_own(kube, cluster, &manifest.id).await?;
+        if live.is_none_or(|live| digest::stored_in(&live) != manifest.digest) {
             changed.push(manifest);
         }
     }
     // The first group gets a new template first, so one that it has was checked.
-    let template = pod::member(cluster, state, 0);
-    let is_checked = state.groups[0].stateful_set.as_ref().is_some_and(|set| set.template_digest == digest_of(&template));
+    let template_digest = pod::member_digest(cluster, state, 0);
+    let is_checked = state.groups[0].stateful_set.as_ref().is_some_and(|set| set.template_digest == template_digest);
     let sample = (!is_checked).then(|| manifests::stateful_set(cluster, state, 0, 0));
     for manifest in changed.iter().chain(&sample) {
-        match kube.apply(manifest, true).await {
+        match kube.validate(manifest).await {
             Err(error) if is_invalid(&error) => return Ok(Some(Decision::Stalled("InvalidSpec", describe(&error)))),
             other => other?,
         }
@@ -42,13 +45,13 @@ pub(crate) async fn decide(kube: &Kubernetes, cluster: &Cluster, state: &State) 
     if let Some(decision) = check_template(kube, cluster, state, is_checked).await? {
         return Ok(Some(decision));
     }
-    let cron_job = manifests::cron_job(cluster, Value::Null);
-    if cluster.spec.backup.is_none() && read(kube, cluster, &cron_job).await?.is_some() {
+    let cron_job = manifests::cron_job_id(cluster);
+    if cluster.spec.backup.is_none() && read_own(kube, cluster, &cron_job).await?.is_some() {
         return Ok(Some(Decision::Run(Step::Delete(cron_job))));
     }
     // Groups that do not exist yet are created later, but their names must be free.
     for group in state.groups.iter().take(cluster.spec.groups).filter(|group| group.stateful_set.is_none()) {
-        read(kube, cluster, &manifests::stateful_set(cluster, state, group.index, 0)).await?;
+        read_own(kube, cluster, &manifests::stateful_set_id(cluster, group.index)).await?;
     }
     Ok(changed.into_iter().next().map(|manifest| Decision::Run(Step::Apply(manifest))))
 }
@@ -66,8 +69,8 @@ fn missing_secret(cluster: &Cluster, state: &State) -> Option<String> {
         ("spec.tlsSecret", cluster.spec.tls_secret.clone(), &["tls.crt", "tls.key", "ca.crt"]),
         ("spec.encryptionSecret", cluster.spec.encryption_secret.clone(), &["keys"]),
     ];
-    if let Some((name, _)) = cluster.variable_secrets().find(|(name, is_optional)| !is_optional && !state.secrets.contains_key(*name)) {
-        return Some(format!("spec.container: there is no Secret {name}"));
+    if let Some(secret) = variable_secrets(&cluster.spec).find(|secret| !secret.is_optional && !state.secrets.contains_key(&secret.name)) {
+        return Some(format!("spec.container: there is no Secret {}", secret.name));
     }
     required.into_iter().find_map(|(field, name, keys)| {
         let name = name?;
@@ -77,12 +80,11 @@ fn missing_secret(cluster: &Cluster, state: &State) -> Option<String> {
 }
 
 fn unmounted_store(Cluster { spec, .. }: &Cluster) -> Option<String> {
-    let mounts = spec.container.get("volumeMounts").unwrap_or(&Value::Null);
-    let is_unmounted =
-        |store: &str| store.starts_with('/') && !items(mounts).any(|mount| Path::new(store).starts_with(text(&mount["mountPath"])));
-    let stores = spec.backup.iter().map(|backup| ("backup.to", &backup.to));
-    let (field, store) =
-        stores.chain(spec.restore.iter().map(|restore| ("restore.from", &restore.from))).find(|(_, store)| is_unmounted(store))?;
+    let is_mounted = |path: &str| volume_mounts(spec).any(|mount| Path::new(path).starts_with(mount.mount_path));
+    let backup = spec.backup.iter().map(|backup| ("backup.to", &backup.to));
+    let restore = spec.restore.iter().map(|restore| ("restore.from", &restore.from));
+    let mut directories = backup.chain(restore).filter(|(_, store)| store.starts_with('/'));
+    let (field, store) = directories.find(|(_, store)| !is_mounted(store))?;
     Some(format!("spec.{field}: {store} is not under any of spec.container.volumeMounts"))
 }
 
@@ -93,33 +95,46 @@ fn used_volume(cluster: &Cluster, state: &State) -> Option<String> {
     Some(format!("spec.restore: claim {} exists; delete the cluster's claims to restore, or remove spec.restore to use them", claim.name))
 }
 
+/// Runs the check pod until the template has passed, and removes it once the first group has that template.
 async fn check_template(kube: &Kubernetes, cluster: &Cluster, state: &State, is_checked: bool) -> Result<Option<Decision>> {
     let manifest = manifests::check_pod(cluster, state);
-    let Some(live) = read(kube, cluster, &manifest).await? else {
+    let name = manifest.id.name.clone();
+    let Some(live) = kube.api::<Pod>().get_opt(&name).await? else {
         return Ok((!is_checked).then_some(Decision::Run(Step::Apply(manifest))));
     };
-    if live["metadata"]["deletionTimestamp"].is_string() {
-        return Ok((!is_checked).then(|| Decision::Wait(format!("{}: it is terminating", name_of(&live)))));
+    require_own(cluster, &manifest.id, &live.metadata)?;
+    if live.metadata.deletion_timestamp.is_some() {
+        return Ok((!is_checked).then(|| Decision::Wait(format!("{name}: it is terminating"))));
     }
-    let message = format!("{}: {}", name_of(&live), pod_problem(&live));
-    Ok(match text(&live["status"]["phase"]) {
-        _ if is_checked || digest_of(&live) != digest_of(&manifest) => Some(Decision::Run(Step::Delete(manifest))),
-        "Succeeded" => None,
-        "Failed" => Some(Decision::Stalled("InvalidSpec", message)),
-        _ if has_failed(&live) => Some(Decision::Stalled("PodFailed", message)),
+    let is_of_other_template = digest::stored_in(&live.metadata) != manifest.digest;
+    if is_checked || is_of_other_template {
+        return Ok(Some(Decision::Run(Step::Delete(manifest.id))));
+    }
+    let message = format!("{name}: {}", pod_status::problem(&live));
+    Ok(match pod_status::phase(&live) {
+        Some("Succeeded") => None,
+        Some("Failed") => Some(Decision::Stalled("InvalidSpec", message)),
+        _ if pod_status::has_failed(&live) => Some(Decision::Stalled("PodFailed", message)),
         _ => Some(Decision::Wait(message)),
     })
 }
 
-/// Reads the live object of a manifest. Fails if the name is taken by something else, such as a Helm release.
-async fn read(kube: &Kubernetes, cluster: &Cluster, manifest: &Value) -> Result<Option<Value>> {
-    let live = kube.api_for(manifest).get_opt(name_of(manifest)).await?.map(|object| json!(object));
-    let is_ours = live.as_ref().is_none_or(|live| live["metadata"]["labels"][CLUSTER_LABEL] == cluster.name);
-    ensure!(is_ours, "metadata.name: {} {} exists and does not belong to this cluster", text(&manifest["kind"]), name_of(manifest));
-    Ok(live)
+/// The metadata of a live object of this cluster, or `None` if its name is free.
+async fn read_own(kube: &Kubernetes, cluster: &Cluster, id: &ObjectId) -> Result<Option<ObjectMeta>> {
+    let Some(live) = kube.metadata(id).await? else { return Ok(None) };
+    require_own(cluster, id, &live)?;
+    Ok(Some(live))
 }
 
-/// Server-side apply reports unknown fields and wrong types with status 500.
+/// Fails if the name is taken by something else, such as a Helm release.
+fn require_own(cluster: &Cluster, id: &ObjectId, live: &ObjectMeta) -> Result<()> {
+    ensure!(label(live, CLUSTER_LABEL) == Some(&cluster.name), "metadata.name: {id} exists and does not belong to this cluster");
+    Ok(())
+}
+
 fn is_invalid(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if matches!(status.code, 400 | 422) || status.message.contains("typed patch"))
+    let Some(kube::Error::Api(status)) = error.downcast_ref() else { return false };
+    // Server-side apply reports unknown fields and wrong types with status 500, so only the text sets them apart.
+    let is_malformed = status.message.contains("typed patch");
+    is_malformed || status.code == StatusCode::BAD_REQUEST || status.code == StatusCode::UNPROCESSABLE_ENTITY
 }

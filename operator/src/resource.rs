@@ -1,16 +1,16 @@
 //! The custom resource, and the names derived from it. `packaging/kubernetes/operator/crd.yaml` has its defaults and validation rules.
 
-use crate::kubernetes::items;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference};
 use kube::api::Object;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-pub(crate) const API_VERSION: &str = "corewheel.io/v1alpha1";
+pub(crate) const API_GROUP: &str = "corewheel.io";
+pub(crate) const API_VERSION: &str = "v1alpha1";
 pub(crate) const KIND: &str = "CorewheelCluster";
 pub(crate) const CLUSTER_LABEL: &str = "corewheel.io/cluster";
-/// The digest of the manifest or pod template that an object was made from.
-pub(crate) const DIGEST_ANNOTATION: &str = "corewheel.io/digest";
 /// Marks the claim of a member that leaves the cluster. Its data directory cannot join again.
 pub(crate) const RETIRED_LABEL: &str = "corewheel.io/retired";
 pub(crate) const PEER_PORT: u16 = 7379;
@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
     uid: String,
     pub(crate) generation: i64,
     pub(crate) spec: Spec,
-    pub(crate) status: Value,
+    pub(crate) status: Status,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -44,7 +44,7 @@ pub(crate) struct Spec {
     pub(crate) backup: Option<Backup>,
     pub(crate) restore: Option<Restore>,
     pub(crate) settings: BTreeMap<String, Value>,
-    /// Fields of the pod and of its container, in Kubernetes' formats.
+    /// The [additions](crate::additions) to each pod and to its containers.
     pub(crate) pod: Map<String, Value>,
     pub(crate) container: Map<String, Value>,
 }
@@ -71,8 +71,23 @@ pub(crate) struct Restore {
     pub(crate) raise_counters: bool,
 }
 
-impl From<Object<Spec, Value>> for Cluster {
-    fn from(Object { metadata, spec, status, .. }: Object<Spec, Value>) -> Cluster {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Status {
+    pub(crate) observed_generation: i64,
+    /// The last version at which the cluster was ready.
+    pub(crate) version: String,
+    pub(crate) conditions: Vec<Condition>,
+}
+
+impl Status {
+    pub(crate) fn condition(&self, kind: &str) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.type_ == kind)
+    }
+}
+
+impl From<Object<Spec, Status>> for Cluster {
+    fn from(Object { metadata, spec, status, .. }: Object<Spec, Status>) -> Cluster {
         Cluster {
             name: metadata.name.unwrap_or_default(),
             namespace: metadata.namespace.unwrap_or_default(),
@@ -85,8 +100,32 @@ impl From<Object<Spec, Value>> for Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn reference(&self) -> Value {
-        json!({ "apiVersion": API_VERSION, "kind": KIND, "name": self.name, "uid": self.uid })
+    pub(crate) fn owner_reference(&self) -> OwnerReference {
+        OwnerReference {
+            api_version: format!("{API_GROUP}/{API_VERSION}"),
+            kind: KIND.to_owned(),
+            name: self.name.clone(),
+            uid: self.uid.clone(),
+            controller: Some(true),
+            block_owner_deletion: None,
+        }
+    }
+
+    pub(crate) fn object_reference(&self) -> ObjectReference {
+        let OwnerReference { api_version, kind, name, uid, .. } = self.owner_reference();
+        ObjectReference {
+            api_version: Some(api_version),
+            kind: Some(kind),
+            name: Some(name),
+            namespace: Some(self.namespace.clone()),
+            uid: Some(uid),
+            ..ObjectReference::default()
+        }
+    }
+
+    /// The labels that all its objects have.
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
+        [(CLUSTER_LABEL.to_owned(), self.name.clone())].into()
     }
 
     pub(crate) fn child(&self, suffix: &str) -> String {
@@ -95,13 +134,6 @@ impl Cluster {
 
     pub(crate) fn password_secret(&self) -> String {
         self.spec.password_secret.clone().unwrap_or_else(|| self.child("password"))
-    }
-
-    /// The Secrets from which `spec.container` takes variables, each with whether it is optional.
-    pub(crate) fn variable_secrets(&self) -> impl Iterator<Item = (&str, bool)> {
-        let list = |field| self.spec.container.get(field).into_iter().flat_map(items);
-        let sources = list("env").map(|entry| &entry["valueFrom"]["secretKeyRef"]).chain(list("envFrom").map(|entry| &entry["secretRef"]));
-        sources.filter_map(|source| Some((source["name"].as_str().filter(|name| !name.is_empty())?, source["optional"] == true)))
     }
 
     pub(crate) fn pod_name(&self, group: usize, ordinal: usize) -> String {

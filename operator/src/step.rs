@@ -1,8 +1,7 @@
 //! The outcome of a pass, and the changes that the operator can make.
 
-use crate::kubernetes::{name_of, text};
+use crate::kubernetes::{Manifest, ObjectId};
 use crate::resource::group_name;
-use serde_json::Value;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Decision {
@@ -21,8 +20,8 @@ pub(crate) enum Step {
         name: String,
         key: &'static str,
     },
-    Apply(Value),
-    Delete(Value),
+    Apply(Manifest),
+    Delete(ObjectId),
     /// Also creates the StatefulSet.
     Resize {
         group: usize,
@@ -61,11 +60,10 @@ pub(crate) enum Step {
 impl Step {
     /// The reason and message of its event.
     pub(crate) fn describe(&self) -> (&'static str, String) {
-        let object = |manifest: &Value| format!("{} {}", text(&manifest["kind"]), name_of(manifest));
         match self {
             Step::CreateSecret { name, .. } => ("CreateSecret", format!("generated Secret {name}")),
-            Step::Apply(manifest) => ("Apply", format!("applied {}", object(manifest))),
-            Step::Delete(manifest) => ("Delete", format!("deleted {}", object(manifest))),
+            Step::Apply(manifest) => ("Apply", format!("applied {}", manifest.id)),
+            Step::Delete(id) => ("Delete", format!("deleted {id}")),
             Step::Resize { group, replicas } => ("Resize", format!("scaled group {} to {replicas}", group_name(*group))),
             Step::Restart { pod, .. } => ("Restart", format!("restarting {pod}")),
             Step::Replace { pod, .. } => ("Replace", format!("replacing {pod}")),

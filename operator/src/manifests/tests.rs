@@ -1,0 +1,74 @@
+use super::*;
+use crate::state::{Group, Member, StatefulSet};
+
+/// Two groups of one member, with every option that reaches a pod.
+fn configured() -> (Cluster, State) {
+    let spec = json!({
+        "image": "corewheel", "version": "0.2.0", "groups": 2, "replicas": 1,
+        "ports": { "resp": 6379, "http": 8080, "tls": 6380 },
+        "tlsSecret": "certificate", "encryptionSecret": "keys",
+        "storage": { "size": "1Gi", "className": "fast" },
+        "backup": { "to": "/backups", "schedule": "0 3 * * *", "keep": 7 },
+        "restore": { "from": "/backups", "backup": "first", "raiseCounters": true },
+        "settings": { "maxmemory": "1gb", "databases": 4 },
+        "pod": {
+            "affinity": { "nodeAffinity": { "unknown": 1 }, "podAntiAffinity": {} },
+            "securityContext": { "runAsUser": 5 },
+            "volumes": [{ "name": "backups", "emptyDir": {} }],
+        },
+        "container": {
+            "env": [{ "name": "KEY", "valueFrom": { "secretKeyRef": { "name": "cloud", "key": "key" } } }],
+            "resources": { "limits": { "cpu": 2 } },
+            "volumeMounts": [{ "name": "backups", "mountPath": "/backups", "misspelled": true }],
+        },
+    });
+    let mut cluster = Cluster::default();
+    cluster.name = "db".to_owned();
+    cluster.namespace = "shop".to_owned();
+    cluster.spec = serde_json::from_value(spec).unwrap();
+
+    let group = |index| Group { index, stateful_set: Some(StatefulSet::default()), members: vec![Member::default()], ..Group::default() };
+    let secrets = [("certificate", "tls.crt"), ("db-peers", "peer-secret"), ("cloud", "key")];
+    let secrets = secrets.map(|(name, key)| (name.to_owned(), [(key.to_owned(), "value".to_owned())].into()));
+    let state = State { groups: vec![group(0), group(1)], secrets: secrets.into(), ..State::default() };
+    (cluster, state)
+}
+
+/// A different digest restarts every member when the operator is upgraded.
+#[test]
+fn member_templates_keep_their_digests() {
+    let (mut cluster, state) = configured();
+    assert_eq!(pod::member_digest(&cluster, &state, 0), "a8d2195ca135bc04a3355929f243c89c");
+    assert_eq!(pod::member_digest(&cluster, &state, 1), "1af6cccbf3a3074fbbfed6d6e9ab372a");
+
+    cluster.spec.container.remove("resources");
+    assert_ne!(pod::member_digest(&cluster, &state, 0), "a8d2195ca135bc04a3355929f243c89c");
+}
+
+#[test]
+fn unknown_fields_of_the_user_reach_the_api_server() {
+    let (cluster, state) = configured();
+    let manifest = stateful_set(&cluster, &state, 0, 1);
+    let pod = &manifest.json["spec"]["template"]["spec"];
+    assert_eq!(pod["affinity"]["nodeAffinity"]["unknown"], 1);
+    for list in ["initContainers", "containers"] {
+        let mounts = pod[list][0]["volumeMounts"].as_array().unwrap();
+        assert_eq!(mounts.last().unwrap()["misspelled"], true, "{list}");
+    }
+}
+
+#[test]
+fn a_job_takes_neither_the_size_nor_the_pod_affinity_of_members() {
+    let (cluster, state) = configured();
+    let pod = &check_pod(&cluster, &state).json["spec"];
+    assert_eq!(pod["affinity"], json!({ "nodeAffinity": { "unknown": 1 } }));
+    assert_eq!(pod["containers"][0]["resources"], json!({ "limits": { "cpu": "200m", "memory": "256Mi" } }));
+}
+
+#[test]
+fn a_new_secret_value_needs_a_new_check() {
+    let (cluster, mut state) = configured();
+    let before = check_pod(&cluster, &state).digest;
+    state.secrets.get_mut("cloud").unwrap().insert("key".to_owned(), "rotated".to_owned());
+    assert_ne!(check_pod(&cluster, &state).digest, before);
+}
