@@ -1,4 +1,4 @@
-"""Upgrades from 0.2.0 (feature levels 4 and 5) while clients use SQL, JSON and the disk tier."""
+"""Upgrades from 0.2.0 (feature levels 4 and 5) while clients use SQL, JSON, the disk tier, links and sinks."""
 
 import contextlib
 import functools
@@ -110,7 +110,50 @@ def sharded(old: Release, new: Release) -> None:
             app.finish(new)
 
 
-CASES = (replica_set, enabling_disk, sharded)
+def linked_regions(old: Release, new: Release) -> None:
+    """A link and a sink go on while their regions run different releases, and neither takes a restart for a rollback."""
+    eu, us = (ReplicaSet(str(old.server), 1, flags=["--region", name]) for name in ("eu", "us"))
+    with eu, us:
+        for own, other, name in ((eu, us, "us"), (us, eu, "eu")):
+            own.call("REGION", "COUNTER", "hits")
+            own.call("REGION", "LINK", name, other.nodes[0].peer_address)
+        eu.call("SINK", "CREATE", "sink", "from:")
+        cursor = b""
+        steps = [(eu, old), (eu, new), (us, old), (eu, old), (eu, new), (us, new)]
+        for step, (group, release) in enumerate(steps):
+            restart(group, group.nodes[0], *release.command)
+            exchange(eu, us, step)
+            cursor = read_sink_until(eu, cursor, f"from:us:{step}")
+        for step, group in enumerate((eu, us), len(steps)):
+            finalize(str(new.server), group.leader(), 0, "--yes")
+            restart(group, group.nodes[0], *new.command)
+            exchange(eu, us, step)
+            cursor = read_sink_until(eu, cursor, f"from:us:{step}")
+
+
+def exchange(eu: ReplicaSet, us: ReplicaSet, step: int) -> None:
+    """Writes a key and increments the counter in each region, and waits until both have all of it."""
+    keys = [f"from:eu:{step}", f"from:us:{step}"]
+    for group, key in zip((eu, us), keys, strict=True):
+        group.call("SET", key, "value")
+        group.call("INCR", "hits")
+    expected = [b"value", b"value", b"%d" % (2 * (step + 1))]
+    wait_for(f"the writes of step {step}", lambda: all(group.call("MGET", *keys, "hits") == expected for group in (eu, us)))
+
+
+def read_sink_until(group: ReplicaSet, cursor: bytes, key: str) -> bytes:
+    """Returns the cursor after the page that has `key`."""
+
+    def has_key() -> bool:
+        nonlocal cursor
+        cursor, *_, entries = group.call("SINK", "READ", "sink", cursor)
+        return any(entry[0] == key.encode() for entry in entries)
+
+    wait_for(f"{key} in the sink", has_key)
+    return cursor
+
+
+CASES = (replica_set, enabling_disk, sharded, linked_regions)
 
 
 @dataclass
