@@ -1,4 +1,4 @@
-"""The jobs of ci/full. Their scripts test the release build."""
+"""The jobs of ci/full. They test the release build."""
 
 import dataclasses
 import os
@@ -57,15 +57,18 @@ def seeds(count: int) -> str:
 
 
 def simulate(name: str, count: int, filters: str, variables: str = "") -> Job:
-    """The development build has the assertions. A release test would also compile every crate again, because tests must unwind."""
-    return builds.cargo_test(name, "server", f"--test simulator -- --show-output {filters}", f"{variables} {seeds(count)}")
+    # Selecting by --package would change the feature set and rebuild the dependencies.
+    cargo = "cargo test --release --locked --test simulator"
+    built = builds.build("build/simulator", f"{cargo} --no-run")
+    command = f"{variables} {seeds(count)} {cargo} -- --show-output {filters}".strip()
+    return Job(name, command, (built,), requires_output=builds.SOME_TESTS_PASSED)
 
 
 def simulations() -> list[Job]:
     cold = "COREWHEEL_SIM_COLD=1"
     return [
-        simulate("simulator/seeds", 32, "seeds::"),
-        simulate("simulator/crash", 100, "crash::"),
+        builds.cargo_test("simulator/seeds", "server", "--test simulator seeds::", seeds(32)),
+        builds.cargo_test("simulator/crash", "server", "--test simulator crash::", seeds(100)),
         builds.cargo_test("fuzz/parsers", "server", "--test commands fuzz::", "COREWHEEL_FUZZ_SECONDS=${COREWHEEL_FUZZ_SECONDS:-15}"),
         simulate("linearizability/pipelines", 10_000, "pipelined_histories"),
         simulate("raft_simulator/safety", 10_000, "replica_set:: --skip sharding --skip liveness --skip regions"),
