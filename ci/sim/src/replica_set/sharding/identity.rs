@@ -32,6 +32,8 @@ pub enum Mishap {
     UnseenRollback,
     /// A follower moves with a copy of its disk, and the original returns later.
     OriginalReturns,
+    /// The same, but the original returns before the other members have all reached the new address.
+    OriginalReturnsAtOnce,
     /// A copy of this group's only node starts beside it.
     CopiedGroup(u16),
     /// All nodes of this group return with older disks, after the whole cluster was down.
@@ -57,6 +59,7 @@ pub fn run_mishap(seed: u64, mishap: Mishap, report: &mut Report) -> Result<(), 
             Mishap::StaleCopy { has_moved } => cluster.start_stale_copy(has_moved),
             Mishap::UnseenRollback => cluster.roll_back_unseen(),
             Mishap::OriginalReturns => cluster.return_original(),
+            Mishap::OriginalReturnsAtOnce => cluster.return_original_at_once(),
             Mishap::CopiedGroup(group) => cluster.copy_group(group),
             Mishap::RolledBackGroup(group) => cluster.roll_back_group(group),
             Mishap::WipedFirstGroup { size, is_watched } => cluster.wipe_first_group(size, is_watched),
@@ -124,12 +127,24 @@ impl Cluster {
 
     fn return_original(&mut self) -> Result<(), String> {
         let [_, original, other] = self.start_three()?;
-        self.power_off(&[original]);
-        let moved = self.copy_node(original);
-        self.power_on(&[moved]);
-        self.check_value(0, "old")?;
+        self.move_node(original)?;
+        // A member keeps an ID at its new address only once that has answered its pings.
+        self.run_for(ELECTION_NS)?;
         self.power_on(&[original]);
         self.wait_for_problem(original, "is a copy of")?;
+        self.power_off(&[other]);
+        self.write(0, "new")
+    }
+
+    /// Either copy may become the member, but only one.
+    fn return_original_at_once(&mut self) -> Result<(), String> {
+        let [_, original, other] = self.start_three()?;
+        let moved = self.move_node(original)?;
+        self.power_on(&[original]);
+        self.wait_for("one copy to be refused", |cluster| [original, moved].iter().any(|&node| cluster.has_problem(node, "is a copy of")))?;
+        self.check_value(0, "old")?;
+        // The remaining copy may have met the other one, and must confirm its identity again.
+        self.run_for(ELECTION_NS)?;
         self.power_off(&[other]);
         self.write(0, "new")
     }
@@ -245,6 +260,15 @@ impl Cluster {
         copy
     }
 
+    /// Stops a member of the first group, and returns the copy that has taken its place.
+    fn move_node(&mut self, original: usize) -> Result<usize, String> {
+        self.power_off(&[original]);
+        let moved = self.copy_node(original);
+        self.power_on(&[moved]);
+        self.check_value(0, "old")?;
+        Ok(moved)
+    }
+
     fn roll_back(&mut self, node: usize, copy: usize) {
         self.world.nodes[node].disk = self.world.nodes[copy].disk.clone();
     }
@@ -277,10 +301,12 @@ impl Cluster {
     }
 
     fn wait_for_problem(&mut self, node: usize, text: &str) -> Result<(), String> {
-        self.wait_for(&format!("node {node} to report {text:?}"), |cluster| {
-            let status = cluster.world.statuses().nth(node).unwrap_or_default();
-            status.problem.as_ref().is_some_and(|problem| problem.contains(text))
-        })
+        self.wait_for(&format!("node {node} to report {text:?}"), |cluster| cluster.has_problem(node, text))
+    }
+
+    fn has_problem(&self, node: usize, text: &str) -> bool {
+        let status = self.world.statuses().nth(node).unwrap_or_default();
+        status.problem.as_ref().is_some_and(|problem| problem.contains(text))
     }
 }
 

@@ -25,7 +25,7 @@ fn an_older_copy_votes_no_write_away() {
 
 #[test]
 fn a_member_moves_and_its_old_disk_is_refused() {
-    check(&[Mishap::OriginalReturns]);
+    check(&[Mishap::OriginalReturns, Mishap::OriginalReturnsAtOnce]);
 }
 
 #[test]
