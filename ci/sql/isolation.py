@@ -97,6 +97,8 @@ SCHEDULES |= {f"{held}, {wanted}": f"a {get(1)} FOR {held}; b {get(1)} FOR {want
 UNPARTITIONED = {name for name, schedule in SCHEDULES.items() if "UNIQUE INDEX" in schedule}
 # PostgreSQL fails a statement whose row has gone to another partition. Ours must act as it does without partitions.
 ROW_MOVES = {"key moved", "key moved from under a lookup", "keys swapped", "locked row has moved"}
+# PostgreSQL's ctids repeat across partitions, so these would also change another partition's row there.
+CTID_LOOKUPS = {name for name, schedule in SCHEDULES.items() if "ctid" in schedule}
 
 
 def collect(session: Connection) -> Any:
@@ -159,9 +161,10 @@ class Isolation(unittest.TestCase):
         ours, reference = self.player(SqlServer()), self.player(Postgres())
         for name, schedule in SCHEDULES.items():
             count = 0 if name in UNPARTITIONED else PARTITIONS
+            reference_count = 0 if name in ROW_MOVES | CTID_LOOKUPS else count
             for level in LEVELS:
                 with self.subTest(name, level=level):
-                    self.assertEqual(ours.play(level, schedule, count), reference.play(level, schedule, 0 if name in ROW_MOVES else count))
+                    self.assertEqual(ours.play(level, schedule, count), reference.play(level, schedule, reference_count))
 
     def test_a_row_that_changes_partition_keeps_its_foreign_keys(self) -> None:
         ours = self.player(SqlServer())
