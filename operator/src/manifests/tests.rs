@@ -1,3 +1,5 @@
+//! What an operator upgrade must not change, and how the fields of the user reach a manifest.
+
 use super::*;
 use crate::state::{Group, Member, StatefulSet};
 
