@@ -35,6 +35,15 @@ def command(*args: bytes) -> bytes:
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
 
 
+def was_refused(sock: socket.socket) -> bool:
+    """Whether the unread reply is an OOM error. Reads nothing."""
+    is_readable = bool(select.select([sock], [], [], 0)[0])
+    try:
+        return is_readable and sock.recv(4, socket.MSG_PEEK) == b"-OOM"
+    except ConnectionError:
+        return False
+
+
 def h2_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     return len(payload).to_bytes(3) + struct.pack(">BBI", kind, flags, stream) + payload
 
@@ -242,7 +251,8 @@ class Tenants(unittest.TestCase):
         for sock in socks:
             sock.sendall(command(b"MGET", *[b"large"] * 6))
         self.configure("CLIENT", "UNPAUSE")
-        self.wait_evicted(18)
+        # A core refuses the later reads that another core forwards to it. Each core keeps one of the other replies.
+        wait_for("18 clients to be closed or refused", lambda: self.evicted() + sum(map(was_refused, socks)) >= 18)
         self.configure("SELECT", 0)
         self.assertEqual(self.admin.call("DBSIZE"), 400)
 
