@@ -28,6 +28,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use tracing_subscriber::filter::LevelFilter;
 
 const MS: u64 = 1_000_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -170,8 +171,17 @@ fn node_config(node: usize, founders: usize, total: usize, rng: &mut Rng) -> Con
     config
 }
 
+/// Prints the nodes' logs if `COREWHEEL_SIM_LOG` names a level.
+fn enable_logs() {
+    let Ok(level) = std::env::var("COREWHEEL_SIM_LOG") else { return };
+    let level: LevelFilter = level.parse().unwrap_or_else(|_| panic!("COREWHEEL_SIM_LOG={level} is not a log level"));
+    // Only the first world of a process installs the subscriber.
+    let _ = tracing_subscriber::fmt().with_max_level(level).with_ansi(false).without_time().with_test_writer().try_init();
+}
+
 impl World {
     fn new(seed: u64, bug: Option<InjectedBug>, report: Report) -> World {
+        enable_logs();
         let mut rng = Rng::new(seed);
         let (founders, total) = [(3, 3), (3, 3), (3, 3), (3, 3), (3, 3), (3, 4), (3, 5), (5, 5)][rng.below(8) as usize];
         let is_strict = !rng.one_in(8);
