@@ -176,6 +176,13 @@ impl Snapshots {
         self.ended.load(Ordering::Acquire)
     }
 
+    /// Whether snapshot `number`, which has begun, has finished or failed.
+    pub(super) fn has_ended(&self, number: u64) -> bool {
+        // `end` can advance both counters, and holds the lock meanwhile.
+        let _coordination = self.coordination();
+        self.ended() >= number
+    }
+
     /// Fails the snapshot in progress, unless all its files are complete.
     pub fn cancel(&self, why: &str) {
         if let Some(current) = &mut self.coordination().current {

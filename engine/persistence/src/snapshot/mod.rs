@@ -176,7 +176,8 @@ impl Snapshotter {
             let stage = Stage::Preparing(Lsn(cx.state.wal_buffer.last().0 + 1));
             let shard = &*cx.state.shard;
             let start_index = wal.replicated().map_or(0, |log| log.index);
-            self.part = snapshots.is_in_progress().then(|| Part {
+            // A snapshot that fails before its announcement ends without this core. By now, the next one may be preparing.
+            self.part = (!snapshots.has_ended(self.seen)).then(|| Part {
                 stage,
                 changes: shard.changes(),
                 data_changes: shard.data_changes(),

@@ -116,6 +116,28 @@ fn a_full_or_failing_disk_commits_no_incomplete_snapshot() {
     }
 }
 
+/// A snapshot that cannot sync its directory ends before the second core has heard of it. That core must not take it for the next one.
+#[test]
+fn a_snapshot_succeeds_right_after_one_that_could_not_start() {
+    for seed in seeds() {
+        let mut run = Run::new(seed * 2 + 1, "none");
+        run.work(10);
+        for client in 0..CLIENTS {
+            run.set_disk(DiskOptions { sync_error_one_in: 1, ..DiskOptions::default() });
+            let reply = run.world.ask(&mut run.clients[client], "SAVE").to_string();
+            assert!(reply.starts_with("-ERR snapshot failed"), "{reply}; seed {seed}");
+            // The idle core has a periodic tick while the next directory is being created.
+            run.set_disk(DiskOptions { latency_ns: 200_000_000..=200_000_000, ..DiskOptions::default() });
+            run.clients[client].send("SAVE");
+            run.world.pass(Duration::from_millis(300));
+            run.set_disk(DiskOptions::default());
+            assert_eq!(run.world.reply(&mut run.clients[client]).to_string(), "+OK", "seed {seed}");
+        }
+        run.lose_power(false);
+        run.read_all();
+    }
+}
+
 /// The disk is full for a moment, while segments that are already durable are linked.
 fn failed_links(seed: u64) {
     let mut run = Run::filled(seed * 2, "none");
