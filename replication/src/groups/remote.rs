@@ -133,9 +133,12 @@ impl Remote {
         limit: Duration,
     ) -> Result<Vec<u8>, CallError> {
         let answer = self.exchange(&mut connection, call, limit + node.call_timeout()).await?;
-        let mut idle = self.idle.borrow_mut();
-        idle.insert(0, (address.to_owned(), connection));
-        idle.truncate(IDLE_MAX);
+        // A watch on such a connection could never raise a watermark, which names the replica set.
+        if !connection.is_peer_joining {
+            let mut idle = self.idle.borrow_mut();
+            idle.insert(0, (address.to_owned(), connection));
+            idle.truncate(IDLE_MAX);
+        }
         Ok(answer?.0)
     }
 

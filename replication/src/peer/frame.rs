@@ -136,6 +136,8 @@ pub(crate) struct Connection {
     pub(crate) level: FeatureLevel,
     /// The replica set and ID of the node that was dialed, if it stated both.
     pub(crate) peer: Option<(ClusterId, MemberId)>,
+    /// That node had yet to found or join a replica set, so only a later handshake can state it.
+    pub(crate) is_peer_joining: bool,
 }
 
 impl Connection {
@@ -148,7 +150,7 @@ impl Connection {
             is_between_regions: false,
         };
         let writer = Writer { socket: write, cipher: outgoing, is_between_regions: false, sends_credentials: false };
-        Connection { reader, writer, level: FeatureLevel::OLDEST, peer: None }
+        Connection { reader, writer, level: FeatureLevel::OLDEST, peer: None, is_peer_joining: false }
     }
 
     /// Applies the handshake's agreement on compression to all later frames.

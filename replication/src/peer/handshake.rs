@@ -93,6 +93,7 @@ pub(crate) async fn dial(
     connection.set_between_regions(answer.compresses);
     connection.writer.sends_credentials = purpose == Purpose::Tunnel;
     connection.peer = cluster.map(|cluster| (cluster, welcome.id));
+    connection.is_peer_joining = welcome.standing != Standing::Member;
     if to.is_some() {
         node.learn_level(welcome.id, answer.levels.highest);
         node.learn_alias(welcome.id, address, &welcome.info.peer_address);

@@ -33,6 +33,12 @@ fn a_copy_of_a_group_does_not_serve() {
     check(&[Mishap::CopiedGroup(0), Mishap::CopiedGroup(1), Mishap::RolledBackGroup(0), Mishap::RolledBackGroup(1)]);
 }
 
+/// With this seed, the first group connects to the second one before that has founded its replica set.
+#[test]
+fn a_rollback_of_a_new_group_is_recognized() {
+    assert_eq!(run_mishap(87, Mishap::RolledBackGroup(1), &mut Report::default()), Ok(()));
+}
+
 #[test]
 fn a_wiped_first_group_waits_to_be_replaced() {
     check(&[1, 3].map(|size| Mishap::WipedFirstGroup { size, is_watched: true }));
