@@ -42,8 +42,12 @@ pub(super) fn separate_from_clones(capture: &mut Capture, known: &[Catalog]) -> 
 
 /// Must precede the commit of `catalog`. The capture's lock excludes other writers of the file.
 pub(super) fn advance(capture: &Capture, catalog: &Catalog) -> Result<(), ToolError> {
-    let path = capture.root.join(FILE_NAME);
-    let watermark_ms = time_ms(catalog).max(read(&capture.root).unwrap_or_default());
+    raise(&capture.root, time_ms(catalog))
+}
+
+fn raise(dir: &Path, catalog_ms: u64) -> Result<(), ToolError> {
+    let path = dir.join(FILE_NAME);
+    let watermark_ms = catalog_ms.max(read(dir).unwrap_or_default());
     if replace(&path, format!("{watermark_ms}\n").as_bytes()).is_ok() {
         give_to_directory_owner(&path);
         return Ok(());
@@ -68,5 +72,37 @@ fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::Folder;
+    use persistence::data_dir::unfinished;
+
+    /// The whole file, as data format 6 has it.
+    const FORMAT_6: &str = "1798761600000\n";
+
+    #[test]
+    fn a_stored_watermark_is_read_and_only_rises() {
+        let folder = Folder::new("watermark-rises");
+        let dir = folder.path();
+        fs::write(dir.join(FILE_NAME), FORMAT_6).unwrap();
+        raise(dir, 5).unwrap();
+        assert_eq!(fs::read_to_string(dir.join(FILE_NAME)).unwrap(), FORMAT_6);
+        raise(dir, 1_798_761_600_001).unwrap();
+        assert_eq!(read(dir), Some(1_798_761_600_001));
+    }
+
+    #[test]
+    fn a_watermark_that_cannot_be_written_is_removed() {
+        let folder = Folder::new("watermark-full");
+        let path = folder.path().join(FILE_NAME);
+        fs::write(&path, FORMAT_6).unwrap();
+        // Every write to this device fails as on a full disk.
+        std::os::unix::fs::symlink("/dev/full", unfinished(&path)).unwrap();
+        raise(folder.path(), 1_798_761_600_001).unwrap();
+        assert!(!path.exists());
     }
 }
