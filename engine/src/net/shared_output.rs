@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 const COPIED_BYTES: usize = 4096;
 /// One flush sends no further pieces after this much, so that a fast reader does not delay other clients.
 const FLUSH_BYTES: usize = 1 << 20;
+/// A header and a value.
+const USUAL_PIECES: usize = 2;
 
 /// Part of a reply.
 pub(crate) enum Piece {
@@ -28,7 +30,6 @@ impl Piece {
 }
 
 /// Output that precedes [`Connection::output`].
-#[derive(Default)]
 pub(crate) struct SharedOutput {
     pieces: VecDeque<Piece>,
     /// How much of the first piece has been sent.
@@ -37,6 +38,16 @@ pub(crate) struct SharedOutput {
 }
 
 impl SharedOutput {
+    fn new() -> SharedOutput {
+        SharedOutput { pieces: VecDeque::with_capacity(USUAL_PIECES), sent_bytes: 0, unsent_bytes: 0 }
+    }
+
+    #[inline]
+    fn push(&mut self, piece: Piece) {
+        self.unsent_bytes += piece.bytes().len();
+        self.pieces.push_back(piece);
+    }
+
     /// The unsent bytes of the first two pieces.
     fn front(&self) -> [&[u8]; 2] {
         let piece = |index| self.pieces.get(index).map_or(&[][..], Piece::bytes);
@@ -74,12 +85,17 @@ impl Connection {
     /// Appends `more` and then `pieces` to the output. The caller must append the end of the reply as usual, so that `output` is not empty
     /// while any piece is unsent.
     pub(crate) fn send_shared(&mut self, more: &mut Vec<u8>, pieces: impl IntoIterator<Item = Piece>) {
-        self.output.append(more);
-        let shared = self.shared_output.get_or_insert_default();
-        for piece in [Piece::Owned(std::mem::take(&mut self.output))].into_iter().chain(pieces) {
-            shared.unsent_bytes += piece.bytes().len();
-            shared.pieces.push_back(piece);
+        let mut earlier = std::mem::take(&mut self.output);
+        // Usually `more` is just a header, and copying it costs less than growing a buffer.
+        if earlier.is_empty() {
+            earlier = more.clone();
+            more.clear();
+        } else {
+            earlier.append(more);
         }
+        let shared = self.shared_output.get_or_insert_with(|| Box::new(SharedOutput::new()));
+        shared.push(Piece::Owned(earlier));
+        pieces.into_iter().for_each(|piece| shared.push(piece));
         self.corked_until = None;
     }
 
