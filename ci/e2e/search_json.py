@@ -39,8 +39,23 @@ class Json(unittest.TestCase):
 
     def test_a_transaction_replies_past_its_query(self) -> None:
         for key in "defghijk":
-            lines = ["MULTI", f"JSON.SET {key} $ {{}}", "FT.SEARCH items red NOCONTENT", f"JSON.DEL {key}", "EXEC"]
+            lines = ["MULTI", f"JSON.SET {key} $ {{}}", "FT.SEARCH items red NOCONTENT", f"INCR {key}:searches", "EXEC"]
             self.assertEqual(resp.decode(self.client.pipeline_raw([line.split() for line in lines])[-1])[0], [b"OK", [1, b"a"], 1])
+
+    def test_a_transaction_refuses_a_write_that_its_earlier_query_would_see(self) -> None:
+        call(self.client, "FT.CREATE notes PREFIX 1 note: SCHEMA text TEXT")
+
+        def run(*lines: str) -> list[bytes]:
+            return self.client.pipeline_raw([line.split() for line in ("MULTI", *lines, "EXEC")])[-2:]
+
+        for write in ("HSET note:1 text red", "DEL a note:1", "SET note:1 text", "EVAL return 1 note:1", "FLUSHDB"):
+            refusal, result = run("FT.SEARCH notes red", write)
+            self.assertIn(b"would see this write", refusal, write)
+            self.assertIn(b"EXECABORT", result)
+        self.assertIn(b"would see this write", run("FT.AGGREGATE items *", "JSON.DEL a")[0])
+        self.assertEqual(call(self.client, "EXISTS a"), 1)
+        self.assertEqual(run("FT.SEARCH notes red", "HSET other text red")[1], b"*2\r\n*1\r\n:0\r\n:1\r\n")
+        self.assertEqual(run("PING", "HSET note:1 text red")[1], b"*2\r\n+PONG\r\n:1\r\n")
 
     def search(self, query: str, options: str = "NOCONTENT") -> Any:
         return self.client.call("FT.SEARCH", "items", query, *options.split(), "PARAMS", 2, "v", struct.pack("<2d", 9, 9))

@@ -92,8 +92,14 @@ impl<K: Kernel> Core<K> {
                 Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.clients.begin_aborted_multi(id),
                 _ => {}
             }
-        } else if self.clients.queue_in_multi(id, &mut self.executor, &request, self.now.wall.0, &mut Reply::new(&mut reply, request.proto))
-        {
+        } else if self.clients.queue_in_multi(
+            id,
+            &mut self.executor,
+            &self.shared.catalog,
+            &request,
+            self.now.wall.0,
+            &mut Reply::new(&mut reply, request.proto),
+        ) {
             // It runs with `EXEC`.
         } else {
             if self.monitors.is_active()

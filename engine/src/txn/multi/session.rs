@@ -5,6 +5,7 @@
 
 mod exec;
 mod pipeline;
+mod queries;
 
 pub(crate) use pipeline::{InterruptedPipelines, script_owner};
 
@@ -21,6 +22,8 @@ use crate::runtime::core::Core;
 use crate::watches::Watched;
 use base::request::Request;
 use netio::{ConnId, Kernel};
+use persistence::records::catalog::SharedCatalog;
+use queries::{QueriedPrefixes, WRITE_AFTER_QUERY};
 use shards::Db;
 use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
@@ -37,6 +40,7 @@ pub struct Multi {
     is_aborted: bool,
     queued: Vec<Request>,
     queued_bytes: usize,
+    queried: QueriedPrefixes,
     /// The database of the next queued command.
     db: Db,
     watched: Vec<Watched>,
@@ -154,6 +158,7 @@ impl Clients {
         &mut self,
         id: ConnId,
         executor: &mut Executor,
+        catalog: &SharedCatalog,
         request: &Request,
         now: u64,
         reply: &mut Reply<'_>,
@@ -172,6 +177,9 @@ impl Clients {
             reply.error("ERR Command not allowed inside a transaction");
             return true;
         }
+        if multi.queued.is_empty() {
+            multi.queried = QueriedPrefixes::default();
+        }
         multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
         let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
         let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
@@ -183,6 +191,8 @@ impl Clients {
         } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {
             // Once it has started, a transaction adds all its data.
             Some(TOO_MUCH_MEMORY)
+        } else if multi.queried.is_changed_by(request, multi.db) {
+            Some(WRITE_AFTER_QUERY)
         } else {
             (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
         };
@@ -192,6 +202,7 @@ impl Clients {
             return true;
         }
         if !multi.is_aborted {
+            multi.queried.note(request, multi.db, catalog);
             multi.queued.push(Request { db: multi.db, ..request.clone() });
         }
         if command.properties().action == Action::Select
