@@ -298,6 +298,15 @@ def case_outbound(ours: Server) -> None:
             same(ours, target)
 
 
+def case_data_that_replicas_lack(_: Server) -> None:
+    with Server([PROGRAM, "server"]) as ours:
+        copy = ["redis-cli", "-p", str(ours.port), "--rdb", f"{ours.folder.name}/copy.rdb"]
+        for write, warns in (("SET plain 1", False), ("KV.PUT versioned 1", True)):
+            run(ours, write)
+            subprocess.run(copy, capture_output=True, timeout=60, check=True)
+            assert ("gets only Redis keys" in ours.log()) == warns, write
+
+
 def case_chained_replica(ours: Server) -> None:
     """A replica forwards its primary's stream without a SELECT. A lagging or resumed importer must not lose renewed keys."""
     with peer("redis-7.0") as primary, peer("redis-7.0", "--replicaof", "127.0.0.1", str(primary.port)) as middle:
@@ -397,6 +406,6 @@ def case_text(ours: Server) -> None:
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
              case_text, case_retention, case_lagging_replica, case_unloadable, case_before_redis_7, case_high_databases,
-             case_lua_server_object, case_cluster_source, case_redis_cli_rdb, case_utf16_password]
+             case_lua_server_object, case_cluster_source, case_redis_cli_rdb, case_utf16_password, case_data_that_replicas_lack]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

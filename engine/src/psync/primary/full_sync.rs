@@ -3,6 +3,7 @@
 use super::{Connections, Context, Piece, PsyncMessage, RdbContents, ReplicaId};
 use netio::Kernel;
 use persistence::scan_lock::Scanner;
+use shards::change_index::is_index;
 use shards::rdb::Leaf;
 use shards::snapshot::Step;
 use shards::{Db, PartitionId};
@@ -50,6 +51,12 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
         let mut partitions = self.placement.partitions_of(self.id);
         if !has_keys {
             partitions.start = partitions.end;
+        }
+        if has_keys && self.shard.stores().iter().any(|(id, _)| !is_index(id)) {
+            tracing::warn!(
+                "a replica or RDB file gets only Redis keys, not this server's SQL tables, versioned keys, locks, jobs or state machines; \
+                 use a replica set or `corewheel backup` for those"
+            );
         }
         let mut leaf = match to.rdb {
             RdbContents::Everything => Leaf::with_field_ttls(),
