@@ -55,7 +55,11 @@ impl Timeline {
         if is_original {
             return Ok(timeline);
         }
-        tracing::warn!("{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID", dir.display());
+        tracing::warn!(
+            "{} is a copy, or its {FILE_NAME} is damaged; its backups get a new node ID. If the original served after the copy was made, \
+             revisions, fencing tokens and job IDs are issued again; a backup and `corewheel restore` raise them",
+            dir.display()
+        );
         let forked = timeline.renamed().forked(boot::now().wall.0, Counters::Keep);
         forked.save(dir).map(|()| forked)
     }
