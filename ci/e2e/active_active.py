@@ -263,38 +263,54 @@ class ActiveActive(unittest.TestCase):
         self.assertEqual(contents(eu), {})
 
     def test_a_region_from_a_volume_snapshot_takes_nothing_back(self):
-        eu, us = self.region("eu"), self.region("us")
-        [node], [peer] = eu.live(), us.live()
-        snapshot = Path(self.enterContext(tempfile.TemporaryDirectory())) / "snapshot"
+        self.check_volume_snapshot(self.region("eu"), "hits:a")
+
+    def test_a_volume_snapshot_counts_if_only_a_later_group_lost_writes(self):
+        eu = self.region("eu", groups=2)
+        eu.move_until(lambda: eu.partitions_of("g1"), "REBALANCE")
+        self.check_volume_snapshot(eu, key_in(min(eu.partitions_of("g1")), "hits:"))
+
+    def check_volume_snapshot(self, eu, key):
+        us = self.region("us")
+        nodes, [peer] = eu.live(), us.live()
+        snapshots = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+        def restart(while_stopped=lambda node: None):
+            for node in nodes:
+                node.kill()
+            for node in nodes:
+                while_stopped(node)
+            for node in nodes:
+                node.start()
+
         self.link(eu, us, "--counter", "hits:")
-        eu.call("INCR", "hits:a")
+        eu.call("INCR", key)
         converge(eu, us)
-        node.kill()
-        take_snapshot(node.dir, snapshot)
-        node.start()
-        eu.call("INCRBY", "hits:a", 10)
+        restart(lambda node: take_snapshot(node.dir, snapshots / str(node.port)))
+        eu.call("INCRBY", key, 10)
         converge(eu, us)
 
         # The restored region writes and restarts before the other can tell it anything.
-        node.kill()
         peer.kill()
-        restore_snapshot(snapshot, node.dir)
-        node.start()
-        self.assertEqual(eu.call("INCR", "hits:a"), 2)
-        node.kill()
-        node.start()
+        restart(lambda node: restore_snapshot(snapshots / str(node.port), node.dir))
+        self.assertEqual(eu.call("INCR", key), 2)
+        restart()
         peer.start()
-        wait_for("the suspension", lambda: links(eu)[0]["state"] == "suspended" or us.call("GET", "hits:a") != b"11")
-        self.assertEqual(us.call("GET", "hits:a"), b"11")
+        wait_for("the suspension", lambda: links(eu)[0]["state"] == "suspended" or us.call("GET", key) != b"11")
+        self.assertEqual(us.call("GET", key), b"11")
         self.assertIn("volume snapshot", self.tool(eu, "status", code=1).stdout)
 
         self.assertIn("stays suspended", self.tool(eu, "resume", "--nothing-lost", code=1).stderr)
         self.assertIn("empty the namespace", self.tool(eu, "unlink", "us").stderr)
-        eu.call("FLUSHDB")
-        self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
-        eu.call("INCR", "hits:a")
+        for group in eu.groups.values():
+            wait_for("the flush", lambda group=group: group.leader().call("FLUSHDB"))
+        for policy, warns in (("allkeys-lru", True), ("noeviction", False)):
+            eu.call("NAMESPACE", "CONFIG", 0, "eviction", policy)
+            linked = self.tool(eu, "link", peer.peer_address, "--counter", "hits:")
+            self.assertEqual("this namespace evicts" in linked.stderr, warns)
+        eu.call("INCR", key)
         converge(eu, us)
-        self.assertEqual(us.call("GET", "hits:a"), b"12")
+        self.assertEqual(us.call("GET", key), b"12")
 
     def test_the_stored_format_resumes(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))

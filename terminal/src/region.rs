@@ -95,8 +95,8 @@ pub fn run(options: RegionOptions) -> ExitCode {
 }
 
 impl Common {
-    /// Also returns whether the user chose a namespace.
-    fn connect(&self) -> Result<(FailoverLink, bool), ToolError> {
+    /// Also returns the number of the namespace, if the user chose one.
+    fn connect(&self) -> Result<(FailoverLink, Option<u32>), ToolError> {
         let ((endpoint, mut login), policy) = (self.target.resolve()?, WaitPolicy { timeout: Some(TIMEOUT), ..WaitPolicy::default() });
         if let Some(name) = &self.namespace {
             let info =
@@ -105,7 +105,8 @@ impl Common {
             login.db = number.ok_or_else(|| ToolError::Refused(format!("invalid reply from {endpoint}")))? as u32;
         }
         let is_chosen = self.namespace.is_some() || login.db != 0;
-        Ok((FailoverLink::open(endpoint, login, policy)?, is_chosen))
+        let namespace = is_chosen.then_some(login.db);
+        Ok((FailoverLink::open(endpoint, login, policy)?, namespace))
     }
 }
 
@@ -119,7 +120,8 @@ fn ask_json(server: &mut FailoverLink, args: &[&str]) -> Result<Value, ToolError
 }
 
 fn link(options: &LinkOptions) -> Result<u8, ToolError> {
-    let ((mut server, _), mut addresses) = (options.common.connect()?, Vec::from_iter(options.peer_address.split(',').map(str::to_owned)));
+    let (mut server, namespace) = options.common.connect()?;
+    let mut addresses = Vec::from_iter(options.peer_address.split(',').map(str::to_owned));
     let mut probe = |address: &String| ask_json(&mut server, &["PROBE", address]);
     let other = probe(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|address| probe(address).ok()).ok_or(error));
     let other = other.map_err(|error| match error {
@@ -146,7 +148,24 @@ fn link(options: &LinkOptions) -> Result<u8, ToolError> {
         return Err(ToolError::Refused(format!("the link to region {region} stays suspended; see `corewheel region status`")));
     }
     println!("Linked to region {region}. Keys are exchanged while it is linked to this one too; see `corewheel region status`.");
+    // The user may lack the permission to ask.
+    if evicts(&mut server, namespace.unwrap_or(0)).unwrap_or(false) {
+        eprintln!(
+            "warning: this namespace evicts keys. HSET or INCR on an evicted key starts a new value, which replaces the other regions' \
+             copies. Unless it is a cache, set its eviction policy to noeviction."
+        );
+    }
     Ok(0)
+}
+
+fn evicts(server: &mut FailoverLink, namespace: u32) -> Result<bool, ToolError> {
+    let options = server.call(&[b"NAMESPACE", b"INFO", namespace.to_string().as_bytes()])?;
+    let policy = reply::field(&options, "eviction").and_then(reply::text).unwrap_or_default();
+    if policy != "default" {
+        return Ok(policy != "noeviction");
+    }
+    let memory = reply::text(&server.call(&[b"INFO", b"memory"])?).unwrap_or_default();
+    Ok(!memory.lines().any(|line| line == "maxmemory_policy:noeviction"))
 }
 
 fn unlink(region: &str, common: &Common) -> Result<u8, ToolError> {
@@ -190,8 +209,8 @@ fn is_suspended(report: &Value) -> bool {
 }
 
 fn status(common: &Common, output: Output) -> Result<u8, ToolError> {
-    let (mut server, is_chosen) = common.connect()?;
-    let report = ask_json(&mut server, if is_chosen { &["STATUS"] } else { &["STATUS", "ALL"] })?;
+    let (mut server, namespace) = common.connect()?;
+    let report = ask_json(&mut server, if namespace.is_some() { &["STATUS"] } else { &["STATUS", "ALL"] })?;
     match output {
         Output::Text if items(&report).is_empty() => println!("There are no links, counters or sinks."),
         Output::Text => print!("{}", reply::harmless(&Vec::from_iter(items(&report).iter().map(describe)).join("\n"))),
