@@ -116,6 +116,8 @@ pub struct CrashWorld {
     shut_down_cleanly: bool,
     /// A check has read cold values since the last pass, which the cores do not expect between iterations.
     has_read_cold: Cell<bool>,
+    /// An earlier process has evicted a key because its cold value was unreadable.
+    has_evicted_damaged_key: bool,
     /// Files in which a bit was flipped.
     corrupted_files: Vec<PathBuf>,
     /// How the last life ended.
@@ -284,6 +286,7 @@ impl CrashWorld {
             shut_down_cleanly: false,
             has_served: false,
             has_read_cold: Cell::new(false),
+            has_evicted_damaged_key: false,
             corrupted_files: Vec::new(),
             end: End::Kill,
             before: None,
@@ -317,17 +320,23 @@ impl CrashWorld {
         self.clock.at(&self.net)
     }
 
-    /// Like [`CrashWorld::run_life`]. On a disk that corrupts files, a server may also stop when it reads cold data.
+    /// Like [`CrashWorld::run_life`]. On a disk that corrupts files, a server may also stop when it reads cold data, or evict its key.
     fn run_life_to_damage(&mut self, life: &Life) -> Result<(), Stopped> {
         let may_damage = self.plan.fault.may_damage();
         let is_detected = |why: &String| may_damage && why.contains("cannot read cold data");
         match catch_unwind(AssertUnwindSafe(|| self.run_life(life))) {
             Ok(Err(Stopped::Failed(why))) if is_detected(&why) => Err(Stopped::Refused),
+            // The model does not know which key that was, so it cannot follow any further.
+            Ok(Err(Stopped::Violation(_))) if may_damage && self.has_counted_damage() => Err(Stopped::Refused),
             Ok(result) => result,
             // A blocking read panics.
             Err(panic) if panic.downcast_ref().is_some_and(is_detected) => Err(Stopped::Refused),
             Err(panic) => resume_unwind(panic),
         }
+    }
+
+    fn has_counted_damage(&self) -> bool {
+        self.has_evicted_damaged_key || self.cores.iter().any(|core| core.shard().damage_evictions() > 0)
     }
 
     /// Runs one life, from startup to the crash.
@@ -755,6 +764,7 @@ impl CrashWorld {
             self.end = if self.end == End::PowerLoss { self.end } else { end };
         }
         self.report.crashes += 1;
+        self.has_evicted_damaged_key = self.has_counted_damage();
         self.cores.clear();
         match end {
             End::Kill | End::Shutdown => self.disk.kill(),
