@@ -77,7 +77,7 @@ impl<'a> Cursor<'a, '_> {
     }
 
     /// Sends the current request to the core `to`, which may be this one.
-    #[inline(always)]
+    #[inline]
     fn forward<W: Wake>(&mut self, source: &Source, to: CoreId, mesh: &mut Mesh<W>) {
         let (request, conn) = (self.request, &mut *self.conn);
         let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
