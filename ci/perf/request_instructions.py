@@ -138,17 +138,30 @@ def counted(binary: str, cores: int, extra: list[str]) -> Iterator[Counted]:
             process.wait()
 
 
+def measure_process(binary: str, cores: int, baseline: dict[str, int], extra: list[str]) -> dict[str, int]:
+    counts = {}
+    with counted(binary, cores, extra) as server:
+        for name, depth, batches in ROWS[cores]:
+            row, exchanges = f"{name}{depth}", server.prepare(name)
+            tries = [server.count(exchanges, depth, batches)]
+            while len(tries) < TRIES and min(tries) > baseline.get(row, 0) * RISE_MAX:
+                tries.append(server.count(exchanges, depth, batches))
+            counts[row] = min(tries)
+    return counts
+
+
 def measure(binary: str, baseline: dict[str, int], extra: list[str]) -> dict[str, int]:
     counts = {}
-    for cores, rows in ROWS.items():
-        with counted(binary, cores, extra) as server:
-            for name, depth, batches in rows:
-                row, exchanges = f"{name}{depth}", server.prepare(name)
-                expected, tries = baseline.get(row, 0), [server.count(exchanges, depth, batches)]
-                while len(tries) < TRIES and min(tries) > expected * RISE_MAX:
-                    tries.append(server.count(exchanges, depth, batches))
-                counts[row] = min(tries)
-                print(f"{row:10} {counts[row]:9,}" + (f" {counts[row] / expected - 1:+7.1%}" if expected else ""), flush=True)
+    for cores in ROWS:
+        lowest = measure_process(binary, cores, baseline, extra)
+        # Each process has a random hash seed, and an unlucky one adds to all of its tries.
+        if any(count > baseline.get(row, 0) * RISE_MAX for row, count in lowest.items()):
+            second = measure_process(binary, cores, baseline, extra)
+            lowest = {row: min(count, second[row]) for row, count in lowest.items()}
+        for row, count in lowest.items():
+            change = f" {count / baseline[row] - 1:+7.1%}" if row in baseline else ""
+            print(f"{row:10} {count:9,}{change}", flush=True)
+        counts.update(lowest)
     return counts
 
 
