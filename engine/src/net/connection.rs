@@ -583,7 +583,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the slot does not exist. Each handle must be completed exactly once.
-    #[inline]
+    #[inline(always)]
     pub fn settle_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         self.adapt_window(reply.len());
         if !self.is_next_reply(sequence) || self.ear.is_some() {
