@@ -336,7 +336,8 @@ impl CrashWorld {
     }
 
     fn has_counted_damage(&self) -> bool {
-        self.has_evicted_damaged_key || self.cores.iter().any(|core| core.shard().damage_evictions() > 0)
+        let mut shards = self.cores.iter().map(Core::shard);
+        self.has_evicted_damaged_key || shards.any(|shard| shard.spills() && shard.damage_evictions() > 0)
     }
 
     /// Runs one life, from startup to the crash.
