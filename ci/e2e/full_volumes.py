@@ -83,6 +83,19 @@ class FullVolumes(unittest.TestCase):
         wait_for("the compaction", lambda: all(node.status()["snapshot"] and not is_full(node) for node in cluster.nodes))
         cluster.verify()
 
+    def test_a_full_member_that_is_far_behind_compacts_its_log_and_catches_up(self) -> None:
+        cluster, volumes = self.start(3)
+        overwrite(cluster, 5)
+        cluster.verify()
+        behind = cluster.followers()[0]
+        behind.kill()
+        # These entries do not fit in the reserve, so they must not be queued ahead of the snapshot's record.
+        overwrite(cluster, 3)
+        occupy(volumes[behind])
+        behind.start()
+        wait_for("the compaction", lambda: behind.status()["snapshot"] and not is_full(behind))
+        cluster.verify()
+
     def test_reads_stay_routable_while_data_fills_every_disk(self) -> None:
         cluster, volumes = self.start(3)
         behind = cluster.followers()[0]

@@ -3,7 +3,9 @@
 //! A *reserve* file holds some space back. The disk is *full* from when the next segment does not fit beside it, until both fit again.
 //! Meanwhile the reserve is released, so that a snapshot can be written and recorded, and the current segment grows frame by frame.
 //! Entries then wait in the queue unless they are admitted, or a healthy leader would use up that space at once.
+//! Records are written in order, so a follower queues only the entries that fit: others would block the record of the snapshot.
 
+use super::record::Entry;
 use super::segment::SegmentWriter;
 use super::{Log, WriterStats};
 use crate::Error;
@@ -26,6 +28,22 @@ pub(super) struct Space {
     admits_entries: Cell<bool>,
     /// When the writer next tests whether the disk is still full.
     retry_at: Cell<Option<Instant>>,
+    /// While the disk is full, the value of [`WriterStats::written_bytes`] at which entries have used up their space.
+    written_bytes_max: Cell<Option<u64>>,
+    /// The total of all [`Claim`]s.
+    claimed_bytes: Cell<u64>,
+}
+
+/// Space for entries from the leader. It counts from before they reach the queue.
+pub(crate) struct Claim<'a> {
+    space: &'a Space,
+    bytes: u64,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.space.claimed_bytes.update(|claimed| claimed - self.bytes);
+    }
 }
 
 /// Why the writer continues on a full disk.
@@ -45,6 +63,20 @@ impl Log {
         if self.space.admits_entries.replace(admits) != admits {
             self.work.notify();
         }
+    }
+
+    /// Claims space for those of the leader's entries that the log lacks. Returns `None` if they do not fit on a full disk.
+    pub(crate) fn claim_space(&self, entries: &[Entry]) -> Option<Claim<'_>> {
+        let missing = entries.iter().filter(|entry| !self.state().contains(entry.position));
+        let bytes: u64 = missing.map(|entry| entry.bytes() as u64).sum();
+        // Entries are both claimed and unsynced for most of their time, but stay queued when their connection closes.
+        let backlog_bytes = self.space.claimed_bytes.get().max(self.unsynced_bytes() as u64) + bytes;
+        let exceeds_space = self.space.written_bytes_max.get().is_some_and(|max| self.stats().written_bytes + backlog_bytes > max);
+        if bytes > 0 && backlog_bytes > SMALL_WRITE_BYTES && exceeds_space {
+            return None;
+        }
+        self.space.claimed_bytes.update(|claimed| claimed + bytes);
+        Some(Claim { space: &self.space, bytes })
     }
 
     /// The free space, or the maximum if it is unknown.
@@ -72,6 +104,7 @@ impl Log {
             let spare_bytes = free_bytes.saturating_sub(self.reserve_bytes() / 2);
             let margin_bytes = writer.segment.header.room_bytes.saturating_sub(writer.offset);
             let backlog_bytes_max = spare_bytes.saturating_add(margin_bytes).max(SMALL_WRITE_BYTES);
+            self.space.written_bytes_max.set(Some(self.stats().written_bytes.saturating_add(backlog_bytes_max)));
             let is_admitted = || self.space.admits_entries.get() && self.unsynced_bytes() as u64 <= backlog_bytes_max;
             let must_write = || has_frame() && (self.has_awaited_records() || is_admitted());
             if timeout(RETRY_INTERVAL, self.work.wait_until(must_write)).await.is_some() {
@@ -110,7 +143,14 @@ impl Log {
 
     pub(super) async fn note_disk_full(&self) {
         self.stats.update(|stats| WriterStats { disk_full: true, ..stats });
+        // No entries fit until the writer has measured the free space.
+        self.space.written_bytes_max.update(|max| max.or(Some(0)));
         self.release_reserve().await;
+    }
+
+    pub(super) fn note_disk_has_space(&self) {
+        self.stats.update(|stats| WriterStats { disk_full: false, ..stats });
+        self.space.written_bytes_max.set(None);
     }
 
     pub(super) async fn hold_reserve(&self) -> Result<(), Error> {

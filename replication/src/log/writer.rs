@@ -3,7 +3,7 @@
 use super::record::Record;
 use super::segment::{NewSegment, SegmentWriter, file_name};
 use super::space::{Resumed, is_disk_full};
-use super::{Log, Queued, WriterStats};
+use super::{Log, Queued};
 use crate::Error;
 use crate::runtime::{Signal, spawn, timeout};
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Log {
         };
         match create.await {
             Ok(writer) => {
-                self.stats.update(|stats| WriterStats { disk_full: false, ..stats });
+                self.note_disk_has_space();
                 Ok(Some(writer))
             }
             // Once the new segment has its name, recovery expects the previous one to end where it does now.

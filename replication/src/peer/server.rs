@@ -119,6 +119,11 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
         // The original may have left this leader's term. The leader tries again.
         Call::Append(_) | Call::Heartbeat(_) if !node.has_confirmed_identity() => return Err(PeerError::Closed),
         Call::Append(append) | Call::Heartbeat(append) => {
+            let Some(_claim) = node.log.claim_space(&append.entries) else {
+                // The leader sends the entries again once the connection has closed. The delay limits that traffic.
+                sleep(node.config.timeouts.election).await;
+                return Err(PeerError::Closed);
+            };
             let vote = append.vote;
             let is_known = is_heartbeat && node.leadership.follows(vote);
             let appended = if is_known { node.raft().heartbeat(append).await } else { node.raft().append(append).await };
