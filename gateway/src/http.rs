@@ -42,7 +42,6 @@ use crate::backups::Backups;
 use crate::pool::Pool;
 use crate::store::Stores;
 use axum::extract::DefaultBodyLimit;
-use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
@@ -59,10 +58,8 @@ const ADMIN_BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Builds the HTTP router with its middleware.
 pub(crate) fn router(pool: Pool, stores: Arc<Stores>, backups: Arc<Backups>) -> Router {
-    let (router, described) = described_routes().split_for_parts();
-    let description = openapi::finish(described).to_json().expect("the OpenAPI document serializes to JSON");
-    router
-        .route("/openapi.json", get(move || async move { ([(CONTENT_TYPE, "application/json")], description) }))
+    Router::from(described_routes())
+        .route("/openapi.json", get(openapi::document))
         .route("/", get(openapi::page))
         .merge(console::router())
         .fallback(unknown)

@@ -1,9 +1,10 @@
 //! The OpenAPI document, generated from the routes, and the page that displays it.
 
 use super::error::{PROBLEM, Problem};
-use axum::http::header::CONTENT_SECURITY_POLICY;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{Html, IntoResponse};
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{ContentBuilder, OpenApi, PathItem, Ref, RefOr, ResponseBuilder};
@@ -36,7 +37,7 @@ pub(super) fn opening() -> OpenApi {
 }
 
 /// Adds the error response and the authentication schemes that all routes share.
-pub(super) fn finish(mut api: OpenApi) -> OpenApi {
+fn finish(mut api: OpenApi) -> OpenApi {
     let problem = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
     let rejection = ResponseBuilder::new().description("The request failed.").content(PROBLEM, problem).build();
     let components = api.components.get_or_insert_default();
@@ -67,6 +68,13 @@ pub(super) fn finish(mut api: OpenApi) -> OpenApi {
 
 fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
     [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
+}
+
+/// `GET /openapi.json`. Few servers are ever asked for it, so the first request renders it.
+pub(super) async fn document() -> impl IntoResponse {
+    static JSON: LazyLock<String> =
+        LazyLock::new(|| finish(super::described_routes().into_openapi()).to_json().expect("the OpenAPI document serializes to JSON"));
+    ([(CONTENT_TYPE, "application/json")], JSON.as_str())
 }
 
 /// `GET /`: the API overview page. It loads no third-party resources.
