@@ -3,6 +3,7 @@
 
 export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
 TOOLS=$PWD/target/tools
+COMPILER=$PWD/ci/lib/compiler
 # Concurrent installations wait for these locks, because the package managers fail if their own are taken.
 APT_LOCK=/run/lock/corewheel-apt
 CONDA_LOCK=/run/lock/corewheel-conda
@@ -83,7 +84,7 @@ use_peers() {
 # Runs a cargo command with Clippy as the compiler of our crates. A separate `cargo clippy` would process every crate a second time.
 # No lint stops the build; the section `clippy` fails on each of them.
 with_clippy() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--cap-lints=warn "$@"
+    RUSTC_WORKSPACE_WRAPPER=$COMPILER CLIPPY_ARGS=--cap-lints=warn "$@"
 }
 
 # build_release COMMIT WORKSPACE...: builds the programs of an earlier release from the Git history, into target/releases/COMMIT.

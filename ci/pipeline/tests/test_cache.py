@@ -20,8 +20,8 @@ class Cache(unittest.TestCase):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.checkout = self.root / "clone"
         self.cache = self.root / "cache"
-        for name in (".gitignore", "ci/lib/tools.sh"):
-            self.write(name, (suites.CI.parent / name).read_text())
+        self.write(".gitignore", (suites.CI.parent / ".gitignore").read_text())
+        shutil.copytree(suites.CI / "lib", self.checkout / "ci/lib")
         self.write("Cargo.toml", '[package]\nname = "sample"\nedition = "2024"\n')
         self.write("src/main.rs", 'mod target;\nfn main() { print!("{}{}", target::VALUE, include_str!("data.txt")); }')
         self.write("src/data.txt", "a")
