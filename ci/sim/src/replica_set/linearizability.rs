@@ -6,6 +6,9 @@
 use crate::history::{self, State};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Beyond this many states, the check fails instead of exhausting the machine's memory.
+const STATES_MAX: usize = 1_000_000;
+
 #[derive(Debug)]
 pub(super) enum Outcome {
     Replied(String),
@@ -26,7 +29,37 @@ pub(super) struct Operation {
     pub(super) outcome: Outcome,
 }
 
+/// Keys that no operation of the workloads combines with any others.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Object<'a> {
+    Counter(&'a str),
+    Lists,
+    Strings,
+}
+
+impl Operation {
+    /// `None` if the operation covers whole databases.
+    fn object(&self) -> Option<Object<'_>> {
+        match self.args[0].as_str() {
+            "FLUSHALL" | "FLUSHDB" | "SWAPDB" => None,
+            "INCR" => Some(Object::Counter(&self.args[1])),
+            "RPUSH" | "BLPOP" | "LMOVE" => Some(Object::Lists),
+            _ => Some(Object::Strings),
+        }
+    }
+}
+
+/// A history is linearizable exactly if that of each object is. Checked together, their numbers of possible states would multiply.
 pub(super) fn check(operations: &[&Operation]) -> Result<(), String> {
+    let mut by_object = BTreeMap::<_, Vec<_>>::new();
+    for &operation in operations {
+        let Some(object) = operation.object() else { return check_together(operations) };
+        by_object.entry((operation.db, object)).or_default().push(operation);
+    }
+    by_object.values().try_for_each(|operations| check_together(operations))
+}
+
+fn check_together(operations: &[&Operation]) -> Result<(), String> {
     let effective = operations.iter().enumerate().filter(|(_, operation)| !matches!(operation.outcome, Outcome::Refused));
     let events: BTreeMap<u64, usize> =
         effective.flat_map(|(index, operation)| [(operation.called, index), (operation.returned, index)]).collect();
@@ -45,6 +78,9 @@ pub(super) fn check(operations: &[&Operation]) -> Result<(), String> {
             }
             if !visited.insert((state.clone(), included.clone())) {
                 continue;
+            }
+            if visited.len() > STATES_MAX {
+                return Err(format!("too many possible states to check, with {} open operations at {:?}", open.len(), operations[index]));
             }
             for &other in open.difference(&included) {
                 let (operation, mut after) = (operations[other], state.clone());
