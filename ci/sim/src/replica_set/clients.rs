@@ -15,6 +15,7 @@ const READ_GROUP: &str = "MGET p q r s";
 /// when a leader's log has no space.
 const REFUSALS: [&str; 5] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY", "MISCONF"];
 const SHARDED_REFUSALS: [&str; 4] = ["MOVED", "CROSSSLOT", "TRYAGAIN", "non local key"];
+const CHECKER_STATES_MAX: usize = 1_000_000;
 
 /// What a client sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,7 +124,8 @@ impl History {
 
     /// Holds at durability `batch`.
     pub(super) fn check_linearizability(&self) -> Result<(), String> {
-        linearizability::check(&self.operations.iter().filter(|op| op.db < EXPIRY_DB).collect::<Vec<_>>())?;
+        let without_expiry: Vec<_> = self.operations.iter().filter(|op| op.db < EXPIRY_DB).collect();
+        linearizability::check(&without_expiry, CHECKER_STATES_MAX)?;
         let (absent, present): (Vec<_>, Vec<_>) =
             self.replies().filter(|(op, _)| op.db == EXPIRY_DB).partition(|(_, reply)| *reply == "nil");
         for (gone, _) in absent {

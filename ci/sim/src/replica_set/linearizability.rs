@@ -6,11 +6,8 @@
 use crate::history::{self, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Beyond this many states, the check fails instead of exhausting the machine's memory.
-const STATES_MAX: usize = 1_000_000;
-
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub enum Outcome {
     Replied(String),
     /// The server promised that it had no effect.
     Refused,
@@ -18,15 +15,15 @@ pub(super) enum Outcome {
 }
 
 #[derive(Debug)]
-pub(super) struct Operation {
-    pub(super) node: usize,
+pub struct Operation {
+    pub node: usize,
     /// Positions in the order in which clients observed events.
-    pub(super) called: u64,
-    pub(super) returned: u64,
-    pub(super) time_ms: u64,
-    pub(super) db: u16,
-    pub(super) args: Vec<String>,
-    pub(super) outcome: Outcome,
+    pub called: u64,
+    pub returned: u64,
+    pub time_ms: u64,
+    pub db: u16,
+    pub args: Vec<String>,
+    pub outcome: Outcome,
 }
 
 /// Keys that no operation of the workloads combines with any others.
@@ -50,16 +47,17 @@ impl Operation {
 }
 
 /// A history is linearizable exactly if that of each object is. Checked together, their numbers of possible states would multiply.
-pub(super) fn check(operations: &[&Operation]) -> Result<(), String> {
+/// Beyond `states_max` states, the check fails instead of exhausting the machine's memory.
+pub fn check(operations: &[&Operation], states_max: usize) -> Result<(), String> {
     let mut by_object = BTreeMap::<_, Vec<_>>::new();
     for &operation in operations {
-        let Some(object) = operation.object() else { return check_together(operations) };
+        let Some(object) = operation.object() else { return check_together(operations, states_max) };
         by_object.entry((operation.db, object)).or_default().push(operation);
     }
-    by_object.values().try_for_each(|operations| check_together(operations))
+    by_object.values().try_for_each(|operations| check_together(operations, states_max))
 }
 
-fn check_together(operations: &[&Operation]) -> Result<(), String> {
+fn check_together(operations: &[&Operation], states_max: usize) -> Result<(), String> {
     let effective = operations.iter().enumerate().filter(|(_, operation)| !matches!(operation.outcome, Outcome::Refused));
     let events: BTreeMap<u64, usize> =
         effective.flat_map(|(index, operation)| [(operation.called, index), (operation.returned, index)]).collect();
@@ -79,7 +77,7 @@ fn check_together(operations: &[&Operation]) -> Result<(), String> {
             if !visited.insert((state.clone(), included.clone())) {
                 continue;
             }
-            if visited.len() > STATES_MAX {
+            if visited.len() > states_max {
                 return Err(format!("too many possible states to check, with {} open operations at {:?}", open.len(), operations[index]));
             }
             for &other in open.difference(&included) {

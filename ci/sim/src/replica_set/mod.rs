@@ -5,7 +5,8 @@
 
 mod clients;
 mod faults;
-mod linearizability;
+#[doc(hidden)]
+pub mod linearizability;
 #[doc(hidden)]
 pub mod liveness;
 mod network;

@@ -1,6 +1,7 @@
 //! Which histories the linearizability checker accepts and rejects.
 
 use simulation::history::{Operation, State, apply, explain};
+use simulation::replica_set::linearizability::{self, Outcome};
 
 fn operation(called: u64, returned: u64, line: &str, reply: &str) -> Operation {
     Operation { called, returned, db: 0, words: line.split(' ').map(str::to_owned).collect(), reply: reply.to_owned() }
@@ -49,4 +50,33 @@ fn swapdb_exchanges_databases() {
 fn detects_a_stale_read() {
     let back = [operation(0, 20, "SET a 1", "+OK"), operation(1, 3, "GET a", "\"1\""), operation(4, 6, "GET a", "nil")];
     assert!(explain(&back).is_none());
+}
+
+/// Checks commands that were all in flight together when their connections closed.
+fn check_unanswered(lines: &[String], states_max: usize) -> Result<(), String> {
+    let unanswered = |(line, called): (&String, u64)| linearizability::Operation {
+        node: 0,
+        called,
+        returned: called + lines.len() as u64,
+        time_ms: 0,
+        db: 0,
+        args: line.split(' ').map(str::to_owned).collect(),
+        outcome: Outcome::Unknown,
+    };
+    let operations: Vec<_> = lines.iter().zip(0..).map(unanswered).collect();
+    linearizability::check(&operations.iter().collect::<Vec<_>>(), states_max)
+}
+
+#[test]
+fn states_of_independent_counters_do_not_multiply() {
+    let increments: Vec<_> = (0..20).map(|counter| format!("INCR c{counter}")).collect();
+    assert_eq!(check_unanswered(&increments, 10), Ok(()));
+}
+
+#[test]
+fn too_ambiguous_a_history_fails_at_the_state_limit() {
+    let appends: Vec<_> = (0..5).map(|suffix| format!("APPEND k {suffix}")).collect();
+    assert_eq!(check_unanswered(&appends, 1000), Ok(()));
+    let error = check_unanswered(&appends, 10).unwrap_err();
+    assert!(error.starts_with("too many possible states"), "{error}");
 }
