@@ -51,6 +51,8 @@ def define(pipeline: str, is_quick: bool) -> list[Job]:
 
 def workspace(uses_cache: bool) -> contextlib.AbstractContextManager[Path]:
     if not uses_cache:
+        # Recording the state for incremental builds slows down the first one.
+        os.environ.setdefault("CARGO_INCREMENTAL", "0")
         return contextlib.nullcontext(CHECKOUT)
     subprocess.run(shell("apt_install rsync"), cwd=CHECKOUT, check=True)
     return cache.workspace(CHECKOUT, Path(os.environ.get("COREWHEEL_CI_CACHE") or cache.DEFAULT_DIRECTORY).resolve())
