@@ -2,7 +2,7 @@
 //! server.
 //!
 //! Usage: `cargo run -p benches -F scripts --example beside_redis -- 127.0.0.1:6379 FILE…`. Scripts in a file are separated by a `--` line. The server
-//! is flushed before each script. Exits with 1 if any reply differs. The scripts in `tests/corpus` match redis-server 7.0.15.
+//! is flushed before each script. Exits with 1 if any reply differs. The scripts in `lib/lua/tests/corpus` match redis-server 7.0.15.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

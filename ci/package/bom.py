@@ -58,10 +58,12 @@ def component(package, checksums):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--target", help="the platform of the program; this machine's if not said")
-    for name in ("sql", "connect", "operator"):
+    folders = {"sql": "sql", "connect": "connect", "operator": "packaging/operator"}
+    for name in folders:
         parser.add_argument(f"--{name}", dest="workspace", action="store_const", const=name, help=f"describe corewheel-{name}")
     options = parser.parse_args()
-    root, program = (os.path.join(ROOT, options.workspace), f"corewheel-{options.workspace}") if options.workspace else (ROOT, PROGRAM)
+    root = os.path.join(ROOT, folders[options.workspace]) if options.workspace else ROOT
+    program = f"corewheel-{options.workspace}" if options.workspace else PROGRAM
     host = next(line.split()[1] for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines() if line.startswith("host:"))
     words = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", options.target or host]
     packages, needs = linked(json.loads(subprocess.check_output(words, cwd=root)), program)

@@ -15,7 +15,7 @@ WORKSPACES = {
     "server": "--locked --config ci/pipeline/optimize.toml",
     "sql": "--locked --manifest-path sql/Cargo.toml",
     "connect": "--locked --manifest-path connect/Cargo.toml",
-    "operator": "--locked --manifest-path operator/Cargo.toml",
+    "operator": "--locked --manifest-path packaging/operator/Cargo.toml",
     "sdk": "--locked --manifest-path sdk/rust/Cargo.toml",
     "xtask": "--locked --package xtask",
 }

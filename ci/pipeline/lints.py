@@ -3,8 +3,8 @@
 from . import builds, tools
 from .job import Job, Kind
 
-MANIFESTS = {"server": ".", "sql": "sql", "connect": "connect", "operator": "operator", "sdk": "sdk/rust"}
-SHELL_FILES = "grep -rlIE '^#(!.*(bash|/sh)$| shellcheck shell=)' --exclude-dir={node_modules,target} .ci ci operator/src packaging sdk"
+MANIFESTS = {"server": ".", "sql": "sql", "connect": "connect", "operator": "packaging/operator", "sdk": "sdk/rust"}
+SHELL_FILES = "grep -rlIE '^#(!.*(bash|/sh)$| shellcheck shell=)' --exclude-dir={node_modules,target} .ci ci packaging sdk"
 PYTHON_FILES = (
     r"find . \( -name target -o -name node_modules -o -name '.?*' \) -prune -o -name '*.py' -printf '%P\n'"
     " | grep -vxFf ci/lint/exempt.txt | sort"

@@ -6,7 +6,7 @@ COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel
 RUN cargo build --release --locked --manifest-path sql/Cargo.toml \
     && cargo build --release --locked --manifest-path connect/Cargo.toml \
-    && cargo build --release --locked --manifest-path operator/Cargo.toml
+    && cargo build --release --locked --manifest-path packaging/operator/Cargo.toml
 
 FROM debian:trixie-slim
 # Object stores and OTLP export need CA certificates. The operator's backup job needs curl, and the chart's hook openssl.
@@ -16,7 +16,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 COPY --from=build /src/target/dist/corewheel /usr/bin/corewheel
 COPY --from=build /src/sql/target/release/corewheel-sql /usr/bin/corewheel-sql
 COPY --from=build /src/connect/target/release/corewheel-connect /usr/bin/corewheel-connect
-COPY --from=build /src/operator/target/release/corewheel-operator /usr/bin/corewheel-operator
+COPY --from=build /src/packaging/operator/target/release/corewheel-operator /usr/bin/corewheel-operator
 USER 999:999
 VOLUME /data
 # RESP, HTTP and gRPC; then SQL, etcd, RCP and peers, which are off until configured.

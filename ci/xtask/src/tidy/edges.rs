@@ -52,17 +52,17 @@ const MEMBERS: &[Member] = &[
     },
     Member { name: "search", folder: "services/search/", may_name: &[free("store")] },
     Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
-    Member { name: "plugins", folder: "plugins/", may_name: &[] },
-    Member { name: "scripts", folder: "scripts/", may_name: &[free("plugins")] },
+    Member { name: "plugins", folder: "lib/wasm/", may_name: &[] },
+    Member { name: "scripts", folder: "lib/lua/", may_name: &[free("plugins")] },
     Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal"), module("shards", "wire")] },
-    Member { name: "objects", folder: "objects/", may_name: &[] },
-    Member { name: "client", folder: "client/", may_name: &[module("shards", "wire")] },
+    Member { name: "objects", folder: "lib/object-store/", may_name: &[] },
+    Member { name: "client", folder: "lib/client/", may_name: &[module("shards", "wire")] },
     Member {
         name: "gateway",
         folder: "gateway/",
         may_name: &[free("client"), module("shards", "share"), module("shards", "slot"), module("shards", "wire")],
     },
-    Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
+    Member { name: "terminal", folder: "tools/cli/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
     Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "slot"), module("shards", "wire")] },
     // Nested folders come before `engine/`, because the first match decides.
     Member { name: "base", folder: "engine/base/", may_name: &[free("netio"), free("shards")] },
@@ -95,7 +95,7 @@ const MEMBERS: &[Member] = &[
     },
     Member {
         name: "tools",
-        folder: "tools/",
+        folder: "tools/data/",
         may_name: &[
             free("base"),
             free("config"),

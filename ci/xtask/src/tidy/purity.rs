@@ -28,7 +28,7 @@ const PURE: &[Pure] = &[
         except: &[],
     },
     Pure {
-        folder: "scripts/src/",
+        folder: "lib/lua/src/",
         modules: &["fs", "net", "thread", "process", "env", "os"],
         types: &["Instant", "SystemTime"],
         except: &[],
@@ -99,11 +99,11 @@ const UNSAFE_PLACES: &[&str] = &[
     "engine/src/memory/alloc",   // calls to mimalloc
     "loadgen/src/machine",       // the generator is its own program: threads pinned
     "loadgen/src/port/",         // … and sockets of its own
-    "plugins/samples/",          // a WebAssembly module's imports
-    "scripts/src/lua",           // Lua's interface in C
-    "scripts/src/vm",            // … with its memory,
-    "scripts/src/memory",        // … addresses that it keeps
-    "scripts/src/coroutine",     // … and stacks to run it on
+    "lib/wasm/samples/",         // a WebAssembly module's imports
+    "lib/lua/src/lua",           // Lua's interface in C
+    "lib/lua/src/vm",            // … with its memory,
+    "lib/lua/src/memory",        // … addresses that it keeps
+    "lib/lua/src/coroutine",     // … and stacks to run it on
     "shards/src/storage/arena",  // addresses, and memory behind them
     "shards/src/storage/bytes",  // copies of short strings
     "shards/src/storage/heap",   // records in their own arena
